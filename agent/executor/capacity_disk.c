@@ -8,8 +8,8 @@
 enum {
     GUESS_US = 100000,  /* after so long, a run's waits show whether it begins by reading */
     RECENT_US = 300000, /* the time over which a run's waits are averaged */
-    /* After so long, runs that wait beside an idle device wait for something else, such as NFS.
-     * They hold nothing then, because the gauge could not widen for them. */
+    /* After so long, runs that wait beside an idle device wait for something else: NFS, or a
+     * commit. They hold nothing then, because the gauge could not widen for them. */
     IDLE_US = 300000,
 };
 
@@ -135,6 +135,15 @@ bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, 
     return h->disk.milli < held;
 }
 
+/* A file system joins the commits of runs that call fsync(). More such runs then get more done with
+ * the same small writes, which the gauge would take for no gain. */
+static bool is_committing(struct diskstats_work work)
+{
+    enum { SMALL_BYTES = 32768 };
+
+    return work.writes > work.operations / 2 && work.written_bytes < work.writes * SMALL_BYTES;
+}
+
 static void measure_disk(struct capacity_disk *d, uint64_t elapsed_us,
                          const struct diskstats *stats)
 {
@@ -142,10 +151,10 @@ static void measure_disk(struct capacity_disk *d, uint64_t elapsed_us,
     const uint64_t busy_ms = 1 + (uint64_t)((double)elapsed_us / 1000 * d->most_waiting / 2);
     const struct diskstats_work work = telemetry_diskstats_sum(stats, d->device, busy_ms);
 
-    if (elapsed_us == 0 || work.operations + work.busy_ms != 0) {
-        d->idle_us = 0;
+    if (elapsed_us == 0 || (work.operations + work.busy_ms != 0 && !is_committing(work))) {
+        d->idle_us -= d->idle_us < elapsed_us || elapsed_us == 0 ? d->idle_us : elapsed_us;
     } else if (d->most_waiting > 0) {
-        d->idle_us += elapsed_us;
+        d->idle_us += d->idle_us < 2 * (uint64_t)IDLE_US ? elapsed_us : 0;
     }
     if (elapsed_us != 0 && d->milli != 0 && fmin(d->crowd, crowd) > 0) {
         capacity_gauge_add(&d->gauge, d->crowd, crowd, elapsed_us, work);

@@ -15,7 +15,8 @@ struct capacity_disk {
     uint32_t runs, milli, waiting_milli; /* sums over the holds */
     double crowd;                        /* runs that waited when the gauge was last fed */
     double most_waiting; /* since then, the largest part of a reading in which a run waited */
-    uint64_t idle_us;    /* for how long the device has done nothing although runs waited for I/O */
+    uint64_t idle_us;    /* the time in which runs waited but not for the device, less that in which
+                            they did */
     struct disk_gauge gauge;
 };
 

@@ -14,9 +14,6 @@ enum {
     CAP_ENDS = 16,
 };
 
-/* Twice as many runs have to bring this much more throughput. */
-static const double gain_min = 1.2;
-
 static unsigned find_level(double crowd)
 {
     unsigned level = 0;
@@ -35,6 +32,12 @@ static double get_throughput(const struct disk_level *l)
     return l->time_us >= least_us ? (l->bytes + l->operations * OPERATION_BYTES) / l->time_us : 0;
 }
 
+/* Returns how much more throughput than the level's is a gain, and not chance. */
+static double get_gain_min(const struct disk_level *l)
+{
+    return 1.07 + 1 / sqrt(fmax(KNOWN_OPERATIONS, l->operations));
+}
+
 /* Sets the best level, the width and the ways. */
 static void choose_width(struct disk_gauge *g)
 {
@@ -47,7 +50,7 @@ static void choose_width(struct disk_gauge *g)
         most = fmax(most, throughput);
         top = throughput > 0 ? i : top;
     }
-    while (get_throughput(&g->levels[best]) * gain_min < most) {
+    while (get_throughput(&g->levels[best]) * get_gain_min(&g->levels[best]) < most) {
         best++;
     }
     const double alone = get_throughput(&g->levels[0]);

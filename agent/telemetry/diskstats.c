@@ -18,7 +18,9 @@ static struct diskstats_device parse_line(struct str line)
         .number = DISKSTATS_DEVICE(v[MAJOR], v[MINOR]),
         .total = { .bytes = (v[SECTORS_READ] + v[SECTORS_WRITTEN]) * SECTOR_BYTES,
                    .operations = v[READS] + v[WRITES],
-                   .busy_ms = v[BUSY_MS] },
+                   .busy_ms = v[BUSY_MS],
+                   .written_bytes = v[SECTORS_WRITTEN] * SECTOR_BYTES,
+                   .writes = v[WRITES] },
     };
 }
 
@@ -40,6 +42,8 @@ void telemetry_diskstats_add(struct diskstats *s, struct str text)
                 .bytes = since(before->total.bytes, now.total.bytes),
                 .operations = since(before->total.operations, now.total.operations),
                 .busy_ms = since(before->total.busy_ms, now.total.busy_ms),
+                .written_bytes = since(before->total.written_bytes, now.total.written_bytes),
+                .writes = since(before->total.writes, now.total.writes),
             };
         }
         s->devices[s->len] = now;
@@ -56,6 +60,8 @@ struct diskstats_work telemetry_diskstats_sum(const struct diskstats *s, uint64_
             sum.bytes += d->added.bytes;
             sum.operations += d->added.operations;
             sum.busy_ms += d->added.busy_ms;
+            sum.written_bytes += d->added.written_bytes;
+            sum.writes += d->added.writes;
         }
     }
     return sum;

@@ -17,6 +17,7 @@ enum { DISKSTATS_DEVICES = 1024 };
 
 struct diskstats_work {
     uint64_t bytes, operations, busy_ms;
+    uint64_t written_bytes, writes; /* the part of the first two that is writing */
 };
 
 /* All zero: there was no reading. */

@@ -14,6 +14,7 @@ enum { STEP_US = 50000, SECOND_US = 1000000, RUNS_MAX = 512, BYTES_PER_US = 200 
 struct batch {
     unsigned processors, runs, jobs;
     double ways;     /* of the disk; 0: the runs wait for something that is no disk */
+    bool commits;    /* the runs wait for small writes, which they all share */
     bool is_gradual; /* the disk approaches its ways slowly, as a real SSD does */
     double before_us, read_us, after_us; /* a run alone: it sleeps, reads and sleeps */
     bool is_known;
@@ -110,8 +111,13 @@ static void step(struct sim *s, struct outcome *o)
     if (readers > 0) {
         const uint64_t bytes = b->ways != 0 ? (uint64_t)(served * STEP_US * BYTES_PER_US) : 0;
         static struct diskstats stats = { .len = 1 };
-        stats.devices[0].added =
-            (struct diskstats_work){ bytes, bytes >> 18, bytes != 0 ? STEP_US / 1000 : 0 };
+        stats.devices[0].added = (struct diskstats_work){
+            .bytes = bytes, .operations = bytes >> 18, .busy_ms = bytes != 0 ? STEP_US / 1000 : 0
+        };
+        if (b->commits) {
+            stats.devices[0].added =
+                (struct diskstats_work){ 80000, 10, STEP_US / 1000, 80000, 10 };
+        }
         (void)capacity_measure_disks(s->room, STEP_US, &stats);
     }
 }
@@ -204,11 +210,13 @@ TEST(the_readers_of_many_jobs_have_room_for_a_few)
                     95, 115);
 }
 
-TEST(sleepers_and_readers_of_a_network_share_start_together)
+TEST(sleepers_committers_and_readers_of_a_network_share_start_together)
 {
     assert_int_equal(play((struct batch){ 2, 40, .after_us = 2e6, .is_known = true }, 0).first_wave,
                      40);
     assert_in_range(play((struct batch){ 2, 40, .read_us = 2e6 }, 0).last_us, 2e6, 5e6);
+    assert_in_range(play((struct batch){ 2, 40, .commits = true, .read_us = 2e6 }, 0).last_us, 2e6,
+                    5e6);
 }
 
 TEST(other_jobs_readers_hold_a_run_back_only_for_a_while)
