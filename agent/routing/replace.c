@@ -14,6 +14,8 @@ static const double margin = 0.03;
 static const double trial_gain = 0.1; /* what a pool is taken to save before it is measured */
 /* The time until a machine joins is measured, and held within these limits. */
 static const double boot_min_us = 60e6, boot_max_us = 600e6;
+static const double window_us = 120e6; /* the time constant of the mean loads */
+static const double overload = 0.05;   /* so much of a machine adds no second machine to an order */
 
 enum {
     STEP_MAX_US = 10 * 1000 * 1000, /* what runs now says nothing about a longer time */
@@ -28,7 +30,12 @@ struct route_runner {
     bool is_new;
     unsigned awaited; /* machines of the pool `target` that have yet to join; 0: none is wanted */
     size_t target;
-    uint64_t began_us;
+    uint64_t began_us; /* 0: no replacement has begun */
+    uint64_t judged_us;
+    double sampled_us; /* the time that the means cover, up to window_us */
+    /* For each pool, in its machines: the means of what this runner's work would take there, and of
+     * what the pool had to do at the same time. */
+    float need[ROUTE_SCALE_POOLS_MAX], load[ROUTE_SCALE_POOLS_MAX];
     /* For each pool: the machine's own time that it would have saved to run its work there. */
     float loss_us[ROUTE_SCALE_POOLS_MAX];
 };
@@ -58,7 +65,8 @@ struct step {
     struct usage *usage; /* for each machine */
     struct move *moves;  /* for each machine and pool */
     unsigned present[ROUTE_SCALE_POOLS_MAX];
-    double spare[ROUTE_SCALE_POOLS_MAX];   /* machines' worth of room on the pool's machines */
+    unsigned staying[ROUTE_SCALE_POOLS_MAX]; /* present, and not replaced */
+    double load[ROUTE_SCALE_POOLS_MAX]; /* in machines; includes the work that is to move there */
     double savable[ROUTE_SCALE_POOLS_MAX]; /* the prices of the runners that lose against it */
 };
 
@@ -120,10 +128,14 @@ static void count_machines(struct step *s)
 {
     for (const struct route_scale_machine *m = s->machines; m < s->machines + s->machines_len;
          m++) {
-        if (m->pool != ROUTE_SCALE_NO_POOL) {
-            s->present[m->pool]++;
-            s->spare[m->pool] +=
-                m->is_replaced ? 0 : fmax(0, 1 - route_measure_part(&m->held, &m->size));
+        if (m->pool == ROUTE_SCALE_NO_POOL) {
+            continue;
+        }
+        s->present[m->pool]++;
+        if (!m->is_replaced) {
+            s->staying[m->pool]++;
+            s->load[m->pool] +=
+                route_scale_has_room(m) ? fmin(1, route_measure_part(&m->held, &m->size)) : 1;
         }
     }
 }
@@ -162,11 +174,14 @@ static void add_move(const struct step *s, const struct route_running *running, 
                             ? machines * (double)there->price_milli / (double)here->price_milli
                             : part * slowness;
 
-    move->machines += machines;
+    /* Runs that share the processors take no more than the whole machine. */
+    const double crowding = fmax(1, route_measure_part(&m->held, &m->size));
+
+    move->machines += machines / crowding;
     if (is_measured) {
-        move->gain += part * (1 - margin) - cost;
+        move->gain += (part * (1 - margin) - cost) / crowding;
     } else if (is_known && s->present[k] == 0 && cost < TRIAL_COST_FACTOR * part) {
-        move->gain += part * trial_gain;
+        move->gain += part * trial_gain / crowding;
         move->is_trial = true;
     }
 }
@@ -203,23 +218,49 @@ static bool is_judged(const struct step *s, const struct route_runner *runner)
 static void add_losses(struct step *s, struct route_runner *runner, double elapsed_us)
 {
     const struct route_scale_machine *m = &s->machines[runner->index];
-    /* Runs that share the processors take no more than the whole machine. */
-    const double crowding = fmax(1, route_measure_part(&m->held, &m->size));
 
+    runner->judged_us = s->now_us;
     for (size_t k = 0; k < s->pools_len; k++) {
-        struct move *move = &s->moves[runner->index * s->pools_len + k];
+        const struct move *move = &s->moves[runner->index * s->pools_len + k];
 
-        move->machines /= crowding;
         if (move->is_barred || k == m->pool) {
             runner->loss_us[k] = 0;
             continue;
         }
-        runner->loss_us[k] =
-            (float)fmax(0, runner->loss_us[k] + elapsed_us * move->gain / crowding);
+        runner->loss_us[k] = (float)fmax(0, runner->loss_us[k] + elapsed_us * move->gain);
         if (move->gain > 0) {
             s->savable[k] += (double)s->pools[m->pool].price_milli;
         }
     }
+}
+
+/* ---- room ---- */
+
+/* One moment says little about room: a card is either taken or free. The means include the gaps
+ * between the runner's runs, and leave out longer pauses, in which every pool may have room. */
+static void update_means(const struct step *s, struct route_runner *runner, double elapsed_us)
+{
+    if (runner->judged_us == 0 || s->now_us - runner->judged_us > STEP_MAX_US || elapsed_us <= 0) {
+        return;
+    }
+    runner->sampled_us = fmin(window_us, runner->sampled_us + elapsed_us);
+    const double weight = elapsed_us / runner->sampled_us;
+
+    for (size_t k = 0; k < s->pools_len; k++) {
+        const double need = s->moves[runner->index * s->pools_len + k].machines;
+
+        runner->need[k] += (float)(weight * (need - runner->need[k]));
+        runner->load[k] += (float)(weight * (s->load[k] - runner->load[k]));
+    }
+}
+
+/* Returns how many further machines of the pool the runner's work needs. */
+static unsigned count_lacking(const struct step *s, const struct route_runner *runner, size_t k)
+{
+    const double room = fmax(0, (double)s->staying[k] - runner->load[k]);
+    const double lacking = runner->need[k] - room;
+
+    return lacking <= 0 ? 0 : (unsigned)fmax(1, fmin(ceil(lacking - overload), UINT16_MAX));
 }
 
 /* ---- replacements ---- */
@@ -247,7 +288,6 @@ static void count_arrival(struct step *s, size_t pool)
     }
     if (first != NULL && --first->awaited == 0) {
         s->machines[first->index].is_replaced = true;
-        s->spare[pool] = fmax(0, s->spare[pool] - 1);
         r->boot_us[pool] = s->now_us - first->began_us;
     }
 }
@@ -274,14 +314,6 @@ static double compute_price_us(const struct step *s, const struct route_runner *
 
     return (boot_us + (double)s->usage[runner->index].longest_us) *
            (is_trial ? fmin(TRIALS_MAX, 1 + r->trials[k]) : 1);
-}
-
-/* Returns how many further machines of the pool the runner's work needs. */
-static unsigned count_lacking(const struct step *s, const struct route_runner *runner, size_t k)
-{
-    const double lacking = s->moves[runner->index * s->pools_len + k].machines - s->spare[k];
-
-    return lacking <= 0 ? 0 : (unsigned)fmax(1, fmin(round(lacking), UINT16_MAX));
 }
 
 static bool is_worth_replacing(const struct step *s, const struct route_runner *runner, size_t k)
@@ -333,6 +365,7 @@ static void begin_replacement(struct step *s)
     r->trials[to] += is_trial;
     for (struct route_runner *runner = r->runners; runner < end; runner++) {
         runner->loss_us[to] *= 0.5F;
+        runner->load[to] += worst->need[to];
     }
 }
 
@@ -371,8 +404,13 @@ static void update_runners(struct step *s)
         } else if (is_judged(s, runner)) {
             add_losses(s, runner, elapsed_us);
         }
+        if (runner->awaited != 0 || (m->is_replaced && runner->began_us != 0)) {
+            s->load[runner->target] +=
+                s->moves[runner->index * s->pools_len + runner->target].machines;
+        }
     }
     for (struct route_runner *runner = r->runners; runner < end; runner++) {
+        update_means(s, runner, elapsed_us);
         if (runner->awaited != 0) {
             continue_replacement(s, runner);
         }

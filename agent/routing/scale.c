@@ -527,18 +527,24 @@ static void place_demands(struct plan *p, struct demand *demands)
 
 /* ---------------------------------------------------------------- surplus runners */
 
-/* Room counts only if no waiting run will take it, and if a run like those there fits into it.
- * Devices are whole, so their remainder is never too small to be used. */
-static void add_room(struct route_amount *sum, const struct host *h)
+/* Devices are whole, so their remainder is never too small to be used. */
+bool route_scale_has_room(const struct route_scale_machine *m)
 {
-    const struct route_scale_machine *m = h->machine;
     const struct route_amount room = get_room(m);
     struct route_amount mean = m->held;
 
     route_amount_scale(&mean, 1 / (double)get_max(1, m->held.slots));
     mean.slots = 1;
     mean.kinds_len = 0;
-    if (h->unused == WHOLE && route_count_places(&mean, &room) != 0) {
+    return route_count_places(&mean, &room) != 0;
+}
+
+/* Room counts only if no waiting run will take it. */
+static void add_room(struct route_amount *sum, const struct host *h)
+{
+    const struct route_amount room = get_room(h->machine);
+
+    if (h->unused == WHOLE && route_scale_has_room(h->machine)) {
         route_amount_add(sum, &room);
     }
 }

@@ -43,6 +43,9 @@ struct route_scale_machine {
     bool was_surplus;         /* by the previous decision */
 };
 
+/* Does a further run like those that the machine has fit into the rest of it? */
+bool route_scale_has_room(const struct route_scale_machine *m);
+
 /* Waiting runs that are alike, and could start now if there were room. */
 struct route_scale_work {
     struct str job;

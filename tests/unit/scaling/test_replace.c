@@ -155,6 +155,106 @@ TEST(room_in_the_better_pool_needs_no_order)
     route_replacer_release(&s.replacer);
 }
 
+static void set_runs(struct route_scale_machine *m, unsigned runs)
+{
+    m->held = (struct route_amount){ .slots = runs, .cpu_milli = runs * 1000 };
+}
+
+/* A dear and a cheap runner with one place each. Of ten steps, the dear runner is busy in the first
+ * `dear` and the cheap runner in the last `cheap`. With pauses, both are idle for five minutes
+ * after every five. Returns whether a replacement began within an hour. */
+static bool play_load(struct scene *s, unsigned dear, unsigned cheap, bool has_pauses)
+{
+    for (size_t k = 0; k < POOLS; k++) {
+        s->pool[k].size.cpu_milli = 1000;
+    }
+    s->machine[0].size = s->pool[DEAR].size;
+    add_machine(s, CHEAP, 0);
+    for (unsigned i = 0; i < HOUR_STEPS; i++) {
+        const bool is_pause = has_pauses && i / 150 % 2 == 1;
+
+        set_runs(&s->machine[0], !is_pause && i % 10 < dear);
+        set_runs(&s->machine[1], !is_pause && i % 10 >= 10 - cheap);
+        assert_int_equal(try_step(s), 0);
+        if (s->pool[CHEAP].replacements != 0 || s->machine[0].is_replaced) {
+            return true;
+        }
+    }
+    return false;
+}
+
+TEST(room_is_judged_by_the_mean_load_and_not_by_one_moment)
+{
+    for (unsigned dear = 2; dear <= 9; dear++) {
+        for (unsigned cheap = 1; cheap <= 9; cheap++) {
+            struct scene s;
+
+            begin_scene(&s);
+            assert_true(play_load(&s, dear, cheap, false));
+            if (dear + cheap >= 12) {
+                assert_true(s.pool[CHEAP].replacements == 1 && !s.machine[0].is_replaced);
+            } else if (dear + cheap <= 8) {
+                assert_true(s.pool[CHEAP].replacements == 0 && s.machine[0].is_replaced);
+            }
+            route_replacer_release(&s.replacer);
+        }
+    }
+}
+
+TEST(a_runner_stays_if_the_better_pool_is_at_its_maximum_and_has_room_only_at_times)
+{
+    for (int has_pauses = 0; has_pauses < 2; has_pauses++) {
+        struct scene s;
+
+        begin_scene(&s);
+        s.pool[CHEAP].maximum = 1;
+        assert_false(play_load(&s, 7, 7, has_pauses));
+        route_replacer_release(&s.replacer);
+    }
+}
+
+TEST(two_runners_do_not_count_on_the_same_room)
+{
+    struct scene s;
+
+    begin_scene(&s);
+    s.pool[CHEAP].maximum = 1;
+    add_machine(&s, DEAR, 2);
+    add_machine(&s, CHEAP, 0);
+    for (int i = 0; i < HOUR_STEPS; i++) {
+        assert_int_equal(try_step(&s), 0);
+    }
+    assert_int_equal(s.machine[0].is_replaced + s.machine[1].is_replaced, 1);
+    route_replacer_release(&s.replacer);
+}
+
+TEST(remainders_that_are_too_small_for_a_run_are_no_room)
+{
+    struct scene s;
+
+    begin_scene(&s);
+    set_runs(&s.machine[0], 1);
+    s.pool[CHEAP].size.cpu_milli = 1400;
+    for (int i = 0; i < 3; i++) {
+        add_machine(&s, CHEAP, 1);
+    }
+    assert_true(await_replacement(&s) < HOUR_STEPS);
+    assert_true(s.pool[CHEAP].replacements == 1 && !s.machine[0].is_replaced);
+    route_replacer_release(&s.replacer);
+}
+
+TEST(work_for_a_machine_and_a_third_gets_two_machines)
+{
+    struct scene s;
+
+    begin_scene(&s);
+    s.pool_us[CHEAP] = SECONDS(13);
+    s.pool[CHEAP].price_milli = 50;
+    assert_true(await_replacement(&s) < HOUR_STEPS);
+    assert_int_equal(s.pool[CHEAP].replacements, 2);
+    route_replacer_release(&s.replacer);
+}
+
 TEST(a_large_runner_waits_for_all_the_small_machines_that_its_work_needs)
 {
     struct scene s;
