@@ -57,7 +57,8 @@ static struct fleet fleet_of(const struct node *n)
                                                            .facts = c->facts,
                                                            .facts_len = c->facts_len,
                                                            .arch = class.arch,
-                                                           .isa = class.isa };
+                                                           .isa = class.isa,
+                                                           .kind = class.kind };
         }
     }
     return f;

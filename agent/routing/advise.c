@@ -68,10 +68,14 @@ int route_advice_new(const struct route_learn *l, const struct route_advice_node
             a->nodes_left_out++;
             continue;
         }
+        c->has_several_kinds |= n->kind != c->first->kind;
         c->first = str_cmp(n->name, c->first->name) < 0 ? n : c->first;
         c->nodes++;
         c->processors += (double)n->size.cpu_milli / 1000;
         if (n->price_milli != 0 && n->size.cpu_milli != 0) {
+            const double price = (double)n->price_milli / (double)n->size.cpu_milli;
+            c->least_price = c->priced_nodes == 0 ? price : fmin(c->least_price, price);
+            c->most_price = fmax(c->most_price, price);
             c->priced_nodes++;
             c->priced_processors += (double)n->size.cpu_milli / 1000;
             c->price += (double)n->price_milli / 1000;
@@ -132,6 +136,7 @@ static double compute_held_processors(const struct route_advice *a, size_t k,
 static void add_cost(struct route_advice *a, struct str job, const struct route_amount *run)
 {
     double held[ROUTE_ADVICE_CLASSES] = { 0 };
+    const double held_s = a->held.cpu_s;
     bool holds_more = false;
 
     for (size_t k = 0; k < a->classes; k++) {
@@ -140,6 +145,7 @@ static void add_cost(struct route_advice *a, struct str job, const struct route_
     }
     route_cost_add(&a->cost, a->learn, job);
     route_cost_add_held(&a->held, a->learn, job, holds_more ? held : NULL);
+    a->held_more_s += holds_more ? a->held.cpu_s - held_s : 0;
 }
 
 static void add_load(struct route_advice *a, const struct route_known *known,

@@ -24,7 +24,8 @@ struct route_advice_node {
     const struct route_fact *facts;
     size_t facts_len;
     struct str arch;
-    uint8_t isa; /* x86-64 level; 0: not known */
+    uint8_t isa;   /* x86-64 level; 0: not known */
+    uint32_t kind; /* as in struct route_candidate */
 };
 
 /* What a job's document asks for. */

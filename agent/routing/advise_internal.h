@@ -12,7 +12,9 @@ struct route_advice_class {
     const struct route_advice_node *first; /* the class's first node in the order of names */
     uint64_t nodes, priced_nodes;
     double processors, priced_processors;
-    double price; /* the hourly prices of all priced nodes, summed */
+    double price;                   /* the hourly prices of all priced nodes, summed */
+    double least_price, most_price; /* of one processor, among the priced nodes */
+    bool has_several_kinds;
 };
 
 /* Compares the node classes A and B, for route_advice.pair[A][B]. */
@@ -39,6 +41,7 @@ struct route_advice {
     /* The processor time that the runs take, and the processor time that their parts of the nodes
      * are worth (measure.h), which is what they cost. Both have the classes of `class`. */
     struct route_cost cost, held;
+    double held_more_s; /* the part of held.cpu_s from jobs that hold more than their processors */
     double peak_runs;
     double busy_s; /* for which the jobs' runs held a slot */
     /* ROUTE_ADVICE_MIX runs of the jobs, each job in proportion to its part of busy_s. */

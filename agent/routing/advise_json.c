@@ -56,12 +56,26 @@ static bool cost_ratio(const struct route_advice *a, size_t k, size_t other,
     return here > 0 && there > 0 && time_ratio(&a->held, k, other, here / there, ret);
 }
 
+/* May the jobs cost clearly more on some nodes of the class than on others? Then its mean says
+ * nothing about the node that a user would add or retire. Kinds share the processor's model, so
+ * they matter only to jobs that hold more, such as a card. */
+static bool is_mixed(const struct route_advice *a, size_t k)
+{
+    const struct route_advice_class *c = &a->class[k];
+
+    return c->most_price > dearer_min * c->least_price ||
+           (c->has_several_kinds && a->held_more_s > (dearer_min - 1) * a->held.cpu_s);
+}
+
 /* Returns the cost on class k divided by the cost on `other`, or 0 unless k is clearly more
  * expensive. */
 static double dearer(const struct route_advice *a, size_t k, size_t other)
 {
     struct route_range r;
 
+    if (is_mixed(a, k) || is_mixed(a, other)) {
+        return 0;
+    }
     return cost_ratio(a, k, other, &r) && r.low >= dearer_min ? r.value : 0;
 }
 
@@ -285,9 +299,11 @@ static void note_count(struct json_w *w, const char *what, uint64_t count, const
 static void notes_to_json(const struct route_advice *a, uint64_t unknown, struct json_w *w)
 {
     uint64_t unpriced = 0;
+    uint64_t mixed = 0;
 
     for (size_t k = 0; k < a->classes; k++) {
         unpriced += a->class[k].nodes - a->class[k].priced_nodes;
+        mixed += a->class[k].priced_nodes != 0 && is_mixed(a, k);
     }
     json_kv_arr(w, "notes");
     if (a->cost.runs < ROUTE_COST_RUNS) {
@@ -295,6 +311,8 @@ static void notes_to_json(const struct route_advice *a, uint64_t unknown, struct
     } else {
         note_count(w, "Classes on which the jobs ran too seldom to tell", unknown, "");
     }
+    note_count(w, "Classes whose nodes differ in kind or price", mixed,
+               " Their figures are means, so they get no advice; 'agent scale' compares pools.");
     note_count(w, "Nodes without a price", unpriced,
                " To compare costs, set node.price on each to its money or watts for an hour.");
     note_count(w, "Nodes left out because there are too many classes", a->nodes_left_out, "");

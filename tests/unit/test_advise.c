@@ -35,7 +35,8 @@ static struct lab lab_of(uint64_t price_a, uint64_t price_b, uint64_t seed)
                      NULL,
                      0,
                      STR("amd64"),
-                     3 },
+                     3,
+                     0 },
                    { STR("b"),
                      STR(B),
                      STR(""),
@@ -44,7 +45,8 @@ static struct lab lab_of(uint64_t price_a, uint64_t price_b, uint64_t seed)
                      zone,
                      1,
                      STR("amd64"),
-                     3 } },
+                     3,
+                     0 } },
         .nodes_len = 2,
     };
 
@@ -198,6 +200,35 @@ TEST(a_run_costs_the_time_for_which_it_holds_its_card_or_its_part_of_the_disk)
     assert_true(says(item(advise(&lab, &with_card, 1), "changes", 1), "action", "keep"));
     lab.nodes[1].size.devices[0].count = 6; /* three times as slow, on a sixth of the node */
     assert_true(says(item(advise(&lab, &with_card, 1), "changes", 1), "action", "add"));
+    lab_release(&lab);
+}
+
+/* The figures of a class are means, which say nothing about its best or its worst node. */
+TEST(a_class_whose_nodes_cost_differently_is_neither_added_nor_retired)
+{
+    static const struct needs card = { .devices_len = 1, .devices = { { "a.b/gpu", 1, "" } } };
+    const struct route_advice_job with_card = { JOB("j"), .needs = &card };
+    const struct route_advice_job busy = { JOB("busy") };
+    struct lab lab = run_idle_job();
+
+    ran(&lab, 0, "busy", 60, 1, 4);
+    ran(&lab, 1, "busy", 30, 2, 1);
+    lab.nodes_len = 3;
+    for (size_t at = 0; at < 2; at++) {
+        lab.nodes[2] = lab.nodes[at];
+        lab.nodes[2].name = STR("0"); /* the advice names the first node of a class */
+        assert_non_null(item(advise(&lab, &with_card, 1), "changes", 1));
+
+        lab.nodes[2].kind = 1; /* its card may be faster or slower, but not its processor */
+        assert_null(item(advise(&lab, &with_card, 1), "changes", 0));
+        assert_non_null(item(json_root(lab.doc), "notes", 0));
+        assert_non_null(item(advise(&lab, &busy, 1), "changes", 1));
+
+        /* It is the dearest node of the cheaper class, or the cheapest of the dearer class. */
+        lab.nodes[2].price_milli = at == 0 ? 2100 : 400;
+        assert_null(item(advise(&lab, &busy, 1), "changes", 0));
+        assert_non_null(item(json_root(lab.doc), "notes", 0));
+    }
     lab_release(&lab);
 }
 
