@@ -6,7 +6,7 @@
 #include "agent/runs/pools/uv_pools_internal.h"
 #include "common/mem.h"
 
-enum { ROUND_MS = 2000, SLOW_ROUND_MS = 30 * 1000, WATCH_MS = 30 * 1000 };
+enum { ROUND_MS = 2000, SLOW_ROUND_MS = 30 * 1000, WATCH_MS = 30 * 1000, POLL_MS = 20 };
 
 /* Chooses among the active full members by rendezvous hashing. Members that drain count, since the
  * only full member may be drained so that runners do all the work. NULL: this node, or nobody. */
@@ -43,16 +43,30 @@ bool runs_is_pool_coordinator(const struct node *n)
 
 /* ---- requests ---- */
 
-/* Returns NULL after a refusal, if this node is not the coordinator. */
-static struct query *open_request(struct node *n, answer_text_fn *fn, void *arg)
+/* A member catches up for a moment after a stall and when it meets its first peer, and asks the
+ * voters when it doubts one of them. */
+static bool may_become_coordinator(const struct node *n)
 {
-    struct query *q = query_new(n, fn, arg);
+    return !n->closing && !base_is_runner(n) && !fitness_is_in_minority(n) &&
+           !fitness_is_unfit(fitness_get_own_state(n));
+}
 
-    if (!n->ready || !runs_is_pool_coordinator(n)) {
-        query_refuse(q, ANSWER_STARTING, "no member coordinates the pools at the moment");
-        return NULL;
+void runs_serve_pool_request(void *request)
+{
+    struct runs_pool_request *r = request;
+    struct node *n = r->query->node;
+    const bool has_duty = n->ready && runs_is_pool_coordinator(n);
+
+    if (has_duty && r->respond != NULL) {
+        list_push_back(&n->pools->requests, &r->link);
+        runs_start_round(n);
+    } else if (has_duty) {
+        r->change(r);
+    } else if (may_become_coordinator(n) && loop_now_ms(n->loop) < r->until_ms) {
+        scope_timer_start(scope_of(r), &r->timer, POLL_MS, 0, runs_serve_pool_request, r);
+    } else {
+        query_refuse(r->query, ANSWER_STARTING, "no member coordinates the pools at the moment");
     }
-    return q;
 }
 
 static void unlink_request(void *arg)
@@ -60,17 +74,19 @@ static void unlink_request(void *arg)
     list_remove(&((struct runs_pool_request *)arg)->link);
 }
 
-static void await_decision(struct query *q, const char *pool,
-                           void (*respond)(struct runs_pool_request *r, struct runs_scaling *s))
+/* The caller sets `respond` or `change`, and then calls runs_serve_pool_request(). */
+static struct runs_pool_request *open_request(struct node *n, const char *pool, answer_text_fn *fn,
+                                              void *arg)
 {
+    struct query *q = query_new(n, fn, arg);
     struct runs_pool_request *r = base_alloc(scope_of(q), sizeof *r, NULL);
 
     r->query = q;
-    r->respond = respond;
+    r->until_ms = loop_now_ms(n->loop) + FITNESS_CATCH_UP_MS;
     (void)str_copy(r->pool, sizeof r->pool, str_of(pool));
-    list_push_back(&q->node->pools->requests, &r->link);
+    list_init(&r->link);
     scope_hook_add(scope_of(q), &r->unlink, unlink_request, r);
-    runs_start_round(q->node);
+    return r;
 }
 
 static void respond_with_pools(struct runs_pool_request *r, struct runs_scaling *scaling)
@@ -87,10 +103,9 @@ void runs_list_pools(struct node *n, answer_text_fn *fn, void *arg)
         query_text(q);
         return;
     }
-    struct query *q = open_request(n, fn, arg);
-    if (q != NULL) {
-        await_decision(q, "", respond_with_pools);
-    }
+    struct runs_pool_request *r = open_request(n, "", fn, arg);
+    r->respond = respond_with_pools;
+    runs_serve_pool_request(r);
 }
 
 static struct runs_orders *copy_orders(struct query *q, const char *name)
@@ -135,50 +150,68 @@ static void respond_with_order(struct runs_pool_request *r, struct runs_scaling 
 
 void runs_order_machines(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
 {
-    struct query *q = open_request(n, fn, arg);
+    struct runs_pool_request *r = open_request(n, pool, fn, arg);
 
-    if (q != NULL) {
-        await_decision(q, pool, respond_with_order);
+    r->respond = respond_with_order;
+    runs_serve_pool_request(r);
+}
+
+static void fail_order(struct runs_pool_request *r)
+{
+    struct query *q = r->query;
+    struct runs_orders *orders = copy_orders(q, r->pool);
+
+    (void)buf_adds(&q->text, "{}");
+    if (runs_orders_fail(orders, r->order)) {
+        runs_pools_write_orders(q->node, r->pool, orders, q);
+    } else {
+        query_text(q); /* its machines have joined all the same */
     }
 }
 
 void runs_fail_order(struct node *n, const char *pool, uint64_t order, answer_text_fn *fn,
                      void *arg)
 {
-    struct query *q = open_request(n, fn, arg);
+    struct runs_pool_request *r = open_request(n, pool, fn, arg);
 
-    if (q != NULL) {
-        struct runs_orders *orders = copy_orders(q, pool);
-        (void)buf_adds(&q->text, "{}");
-        if (runs_orders_fail(orders, order)) {
-            runs_pools_write_orders(n, pool, orders, q);
-        } else {
-            query_text(q); /* its machines have joined all the same */
-        }
-    }
+    r->order = order;
+    r->change = fail_order;
+    runs_serve_pool_request(r);
+}
+
+static void clear_orders(struct runs_pool_request *r)
+{
+    struct query *q = r->query;
+    struct runs_orders *orders = copy_orders(q, r->pool);
+
+    (void)buf_addf(&q->text, "{\"cleared\":%u}", runs_orders_count_machines(orders));
+    runs_orders_clear(orders);
+    runs_pools_write_orders(q->node, r->pool, orders, q);
 }
 
 void runs_clear_orders(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
 {
-    struct query *q = open_request(n, fn, arg);
+    struct runs_pool_request *r = open_request(n, pool, fn, arg);
 
-    if (q != NULL) {
-        struct runs_orders *orders = copy_orders(q, pool);
-        (void)buf_addf(&q->text, "{\"cleared\":%u}", runs_orders_count_machines(orders));
-        runs_orders_clear(orders);
-        runs_pools_write_orders(n, pool, orders, q);
-    }
+    r->change = clear_orders;
+    runs_serve_pool_request(r);
+}
+
+static void remove_pool(struct runs_pool_request *r)
+{
+    struct node *n = r->query->node;
+
+    (void)buf_adds(&r->query->text, "{}");
+    runs_pools_remove_rows(n, r->pool, r->query);
+    n->pools->has_news = true; /* a live machine of the pool is remembered again */
 }
 
 void runs_remove_pool(struct node *n, const char *pool, answer_text_fn *fn, void *arg)
 {
-    struct query *q = open_request(n, fn, arg);
+    struct runs_pool_request *r = open_request(n, pool, fn, arg);
 
-    if (q != NULL) {
-        (void)buf_adds(&q->text, "{}");
-        runs_pools_remove_rows(n, pool, q);
-        n->pools->has_news = true; /* a live machine of the pool is remembered again */
-    }
+    r->change = remove_pool;
+    runs_serve_pool_request(r);
 }
 
 void runs_set_pool_maximum(struct node *n, const char *pool, struct str document,

@@ -157,14 +157,21 @@ struct runs_scaling {
     struct str partial; /* the nodes whose runs are not counted, separated by commas */
 };
 
-/* A query that waits for a decision. */
+/* A query that only the coordinator serves. */
 struct runs_pool_request {
     struct list link;
     struct scope_hook unlink;
     struct query *query;
+    /* One of these is set: `respond` is called after a decision, and `change` needs none. */
     void (*respond)(struct runs_pool_request *r, struct runs_scaling *scaling);
+    void (*change)(struct runs_pool_request *r);
     char pool[RUNS_POOL_NAME_CAP];
+    uint64_t order;
+    uint64_t until_ms; /* so long the request waits for this node to become the coordinator */
+    struct scope_timer timer;
 };
+/* Serves a struct runs_pool_request, lets it wait, or refuses it. */
+void runs_serve_pool_request(void *request);
 bool runs_is_pool_coordinator(const struct node *n);
 /* Starts a decision, unless one is under way. */
 void runs_start_round(struct node *n);

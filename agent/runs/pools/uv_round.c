@@ -411,7 +411,7 @@ static void count_report(struct runs_round *r)
         if (has_duty) {
             request->respond(request, &r->scaling);
         } else {
-            query_refuse(request->query, ANSWER_STARTING, "the pools have a new coordinator");
+            runs_serve_pool_request(request);
         }
     }
     n->pools->round = NULL;

@@ -1,9 +1,11 @@
 """`agent scale` on real nodes: wanted numbers, waiting for a pool, and the operator's program."""
+import concurrent.futures
 import contextlib
 import json
 import os
 import signal
 import subprocess
+import time
 
 import pytest
 
@@ -235,6 +237,20 @@ def test_a_job_that_needs_a_larger_machine_waits_for_its_pool(head, add_runner):
     assert get_pools(head)["large"]["wanted"] >= 1
     add_runner("large-2", "large")
     assert [head.wait_run(run)["state"] for run in runs] == ["succeeded"] * 3
+
+
+def test_requests_wait_for_a_coordinator_that_catches_up(head, add_runner):
+    """A member catches up when it meets its first peer, and in the same way after a stall."""
+    add_runner("spot-1", "spot")
+    requests = [("GET", "/v1/pools"), ("POST", "/v1/pools/spot/orders"),
+                ("DELETE", "/v1/pools/spot/orders")]
+    pid = head.agent_pid()
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        os.kill(pid, signal.SIGSTOP)
+        answers = [threads.submit(head.http, *request) for request in requests]
+        time.sleep(2.5)  # FITNESS_STALL_MS is 2 s
+        os.kill(pid, signal.SIGCONT)
+        assert [answer.result().status for answer in answers] == [200] * 3
 
 
 def test_a_program_that_fails_hangs_or_delivers_nothing_is_reported(node_with_image, start_scaler,
