@@ -221,6 +221,37 @@ def test_a_pool_grows_for_cards_and_disks_and_advice_prices_them(node_with_image
         await_pool(head, "p", wanted=1, reason="idle")
 
 
+def test_pools_of_one_class_are_told_apart_by_their_cards(node_with_image, make_node, tmp_path):
+    def describe(pool, price, seconds):
+        (tmp_path / pool).mkdir()
+        (tmp_path / pool / "card.json").write_text(json.dumps({
+            "cdiVersion": "0.6.0", "kind": "example.com/gpu",
+            "devices": [{"name": "0", "containerEdits": {"env": [f"TAKES={seconds}"]}}]}))
+        return dict(node__name=pool, node__labels=f"pool={pool}", node__price=price,
+                    devices__dirs=tmp_path / pool, cluster__scale_horizon="2s", **LOCAL)
+
+    # A run costs 0.8 in `cheap` and 0.13 in `dear`, whose price and name both sort last.
+    head = node_with_image(**describe("cheap", "1", 0.8))
+    make_node(gossip__join=head.settings["gossip.listen"], node__role="runner",
+              **describe("dear", "1.3", 0.1))
+    await_pool(head, "dear", machines=1)
+    for pool in "cheap", "dear":
+        head.cli("scale", pool, "--max", "200")
+    apply(head, "train", 'read s; sleep "${s:-$TAKES}"', devices={"example.com/gpu": 1}, grace="0s")
+    nodes = []
+    while min(nodes.count("cheap"), nodes.count("dear")) < 3:
+        nodes += [head.wait_run(run)["node"] for run in [submit(head, "train") for _ in range(12)]]
+        assert len(nodes) < 200
+
+    for _ in range(60):
+        assert head.http("POST", "/v1/jobs/train/runs", b"900").status == 202
+    await_pool(head, "dear", reason="waiting")
+    pools = get_pools(head)
+    assert pools["cheap"]["machine"]["class"] == pools["dear"]["machine"]["class"]
+    assert pools["cheap"]["to_order"] == 0 < pools["dear"]["to_order"]
+    assert head.http("POST", "/v1/jobs/train/cancel").status == 200
+
+
 def test_a_job_that_needs_a_larger_machine_waits_for_its_pool(head, add_runner):
     runner = add_runner("large-1", "large")
     apply(head, "fixed", "true", memory="300MiB")
