@@ -337,15 +337,15 @@ SCENARIO(a_pool_above_its_maximum_frees_a_runner_although_runs_wait)
 
 enum { DEAR = 1, CHEAP = 2, RUN_S = 10 };
 
-/* Runs one run on the dear runner. No run waits meanwhile. */
-static void run_on_dear_runner(void)
+/* Runs one run on the only runner. No run waits meanwhile. */
+static void run_on_runner(size_t host)
 {
     const unsigned starts = script_seen.starts;
 
     submit_runs(0, 1);
     SCRIPT_AWAIT(script_seen.starts > starts);
     script_pass(RUN_S);
-    script_finish(DEAR);
+    script_finish(host);
     script_pass(1);
 }
 
@@ -362,13 +362,17 @@ static struct run replace_dear_runner(void)
     script_apply(0, IN_ANY_POOL);
     script_start_runner(CHEAP + 1, "pool=spot");
     SCRIPT_AWAIT(get_pool(0)->machine != NULL);
+    /* A pool is measured by runs on its kind of machine. The owner notes the kind of a row's node
+     * when it places the next run. */
+    run_on_runner(CHEAP + 1);
+    run_on_runner(CHEAP + 1);
     virtual_node_hand_over(&virtual_hosts[CHEAP + 1]);
     SCRIPT_AWAIT(get_pool(0)->decision.machines == 0);
     script_start_runner(DEAR, "pool=dear");
-    run_on_dear_runner();
+    run_on_runner(DEAR);
     assert_int_equal(order_machines("spot"), 0);
     for (int i = 0; i < 200 && get_pool(0)->decision.wanted == 0; i++) {
-        run_on_dear_runner();
+        run_on_runner(DEAR);
     }
     assert_int_equal(order_machines("spot"), 1);
     const struct run last = script_accept(0, "");
