@@ -56,7 +56,7 @@ struct route_scale_work {
      */
     const uint64_t *pool_us;
     const uint64_t *machine_us;
-    uint64_t measured_pools; /* bit i: the job has run on the class of pool i */
+    uint64_t measured_pools; /* bit i: the job has run on the kind of pool i */
 };
 
 struct route_scale_args {
