@@ -181,7 +181,9 @@ static void add_move(const struct step *s, const struct route_running *running, 
     if (is_measured) {
         move->gain += (part * (1 - margin) - cost) / crowding;
     } else if (is_known && s->present[k] == 0 && cost < TRIAL_COST_FACTOR * part) {
-        move->gain += part * trial_gain / crowding;
+        /* Half of the guessed saving counts: a new kind of a known class is likely to be like it.
+         */
+        move->gain += fmax(part * trial_gain, (part - cost) / 2) / crowding;
         move->is_trial = true;
     }
 }

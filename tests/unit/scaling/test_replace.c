@@ -322,6 +322,16 @@ TEST(work_does_not_flap_between_pools)
     assert_int_equal(count_replacements(&s, 0.3), 0);
 }
 
+TEST(a_pool_that_is_guessed_to_cost_half_is_tried_soon)
+{
+    struct scene s;
+
+    begin_scene(&s);
+    s.measured_pools = 1 << DEAR;
+    assert_in_range(await_replacement(&s), 130, 150); /* a quarter counts, and not a tenth */
+    route_replacer_release(&s.replacer);
+}
+
 TEST(a_pool_is_tried_ever_more_rarely_while_it_stays_unmeasured)
 {
     struct scene s;
