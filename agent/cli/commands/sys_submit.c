@@ -408,7 +408,6 @@ static int await_result(struct cli_ctx *ctx, const char *id, struct cli_progress
     if (cli_args_has(&ctx->args, "pipeline")) {
         return cli_wait_pipeline(ctx, id, signals, progress);
     }
-    ctx->is_stdout_log = cli_args_has(&ctx->args, "step"); /* a step's results are its files */
     const int code = cli_wait_run(ctx, id, signals, progress);
     if (code != CLI_EXIT_OK || dir == NULL) {
         return code;

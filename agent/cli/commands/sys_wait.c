@@ -6,6 +6,9 @@
  * of the agent. Each request names one attempt, so that the bytes of two attempts are never joined;
  * when a failed attempt is retried, both streams start over. A pipe that has got a part of the
  * failed attempt's stdout gets no more, and the command fails when the run has ended.
+ *
+ * A workflow's step must not fail for that, and its stdout may be data or a log that other steps
+ * share. So unless stdout is a terminal, that stream is requested only when the run has ended.
  */
 #include <errno.h>
 #include <poll.h>
@@ -58,6 +61,8 @@ struct wait {
     bool has_asked_for_rest; /* stdout was too short at the end, and was requested once more */
     off_t stdout_mark;
     bool is_stdout_spoilt; /* stdout keeps a failed attempt's output */
+    bool is_step;
+    bool is_stdout_deferred; /* streams[0] stays FOLLOW_DONE until the run has ended */
     struct cli_contact contact;
     unsigned end_polls;
     struct json_doc *run;
@@ -134,11 +139,11 @@ static void next_attempt(struct wait *w, int64_t attempt)
         !cli_take_back_output(w->stdout_mark, w->streams[0].seen, w->streams[1].seen)) {
         w->is_stdout_spoilt = true;
     }
-    if (written && w->ctx->tty_err) {
+    if (w->is_step || (written && w->ctx->tty_err)) {
         cli_progress_clear(w->progress);
         (void)cli_fail(0, "run %s: attempt %lld begins", w->id, (long long)attempt);
     }
-    for (size_t i = 0; i < 2; i++) {
+    for (size_t i = w->is_stdout_deferred ? 1 : 0; i < 2; i++) {
         w->streams[i].seen = 0;
         w->streams[i].state = FOLLOW_IDLE;
         w->streams[i].retry_ms = 0;
@@ -332,12 +337,18 @@ static bool is_over(struct wait *w)
         /* even if the run has ended, the newer attempt's output must still be copied */
         return false;
     }
-    if (w->run != NULL && lacks_output(w) && !w->has_asked_for_rest) {
+    const bool has_ended = w->run != NULL && cli_run_ended(json_root(w->run));
+    if (has_ended && w->is_stdout_deferred) {
+        w->is_stdout_deferred = false;
+        w->streams[0].state = FOLLOW_IDLE;
+        return false;
+    }
+    if (has_ended && lacks_output(w) && !w->has_asked_for_rest) {
         w->has_asked_for_rest = true;
         follow_later(&w->streams[0]);
         return false;
     }
-    if (w->run != NULL && cli_run_ended(json_root(w->run))) {
+    if (has_ended) {
         return true;
     }
     sys_sleep_ms(backoff_get_pause_ms(++w->end_polls, 1, RETRY_MAX_MS));
@@ -376,8 +387,8 @@ static int follow_to_end(struct wait *w)
             cli_progress_clear(w->progress);
             return leave(w);
         }
-        const bool waiting =
-            w->streams[0].state != FOLLOW_OPEN || w->streams[1].state != FOLLOW_OPEN;
+        const bool waiting = (w->streams[0].state != FOLLOW_OPEN && !w->is_stdout_deferred) ||
+                             w->streams[1].state != FOLLOW_OPEN;
         if (((w->progress->on || waiting) && now >= w->contact.polled_ms + STATE_MS) ||
             cli_contact_is_due(&w->contact)) {
             look(w);
@@ -453,6 +464,11 @@ static int prepare(struct wait *w, struct err *e)
 {
     static const char *const paths[] = { "output?follow=1", "logs?follow=1&stream=stderr" };
     int rc = 0;
+    w->is_step = cli_args_has(&w->ctx->args, "step");
+    if (w->is_step && !cli_is_tty(STDOUT_FILENO)) {
+        w->is_stdout_deferred = true;
+        w->streams[0].state = FOLLOW_DONE;
+    }
     cli_http_stop_on(w->ctx->http, w->signals); /* so that Ctrl-C works while a node hangs */
     for (size_t i = 0; i < 2 && rc == 0; i++) {
         struct follow *f = &w->streams[i];

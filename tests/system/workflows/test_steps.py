@@ -1,6 +1,8 @@
 """`agent submit --step`, and the manual's page for workflow tools, pasted beside the real ones."""
 import concurrent.futures
 import os
+import select
+import shlex
 import shutil
 import signal
 import subprocess
@@ -39,11 +41,11 @@ class Flow:
     def localize(self, text):
         return text.replace("/srv/flow", str(self.dir))
 
-    def start(self, command, cwd=None, stdin=subprocess.DEVNULL):
+    def start(self, command, cwd=None, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE):
         # With CI=true Snakemake looks at its steps every second instead of every ten.
         return subprocess.Popen(
             command, cwd=cwd or self.dir, user=USER, group=USER, stdin=stdin, text=True,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True,
+            stdout=stdout, stderr=subprocess.PIPE, start_new_session=True,
             env={"PATH": f"{self.bin}:/usr/bin:/bin", "HOME": self.dir, "CI": "true",
                  "LANG": "C.UTF-8", "AGENT_ADDR": self.node.addr})
 
@@ -157,12 +159,47 @@ def test_a_step_is_a_command_in_the_callers_directory(make_flow):
     assert p.returncode == 143 and flow.list_runs("paused")[0]["state"] == "cancelled"
 
 
-def test_a_step_that_ran_again_succeeds_although_it_had_printed(make_flow):
-    flow = make_flow()
-    command = flow.command("s", "sh", "-c", "echo $AGENT_ATTEMPT; [ $AGENT_ATTEMPT = 2 ] || "
-                                            "{ sleep 0.5; exit 75; }")
+def make_retried_step(flow, last_code=0):
+    """Its first attempt prints, and fails once the file `go` exists."""
+    command = flow.command("s", "sh", "-c", f"""echo out$AGENT_ATTEMPT; echo err$AGENT_ATTEMPT >&2
+        [ $AGENT_ATTEMPT = 2 ] && exit {last_code}
+        until [ -e go ]; do sleep 0.05; done; exit 75""")
     command[2:2] = "--retries", "1", "--retry-delay", "100ms"
-    assert flow.run(command)[:2] == (0, "1\n2\n")
+    return command
+
+
+@pytest.mark.parametrize("last_code", [0, 3])
+def test_a_pipe_gets_only_the_last_attempt_of_a_step(make_flow, last_code):
+    flow = make_flow()
+    with flow.start(make_retried_step(flow, last_code)) as p:
+        assert p.stderr.readline() == "err1\n"
+        (flow.dir / "go").touch()
+        out, err = p.communicate()
+    assert (p.returncode, out) == (last_code, "out2\n")
+    assert err.count("attempt 2 begins\nerr2\n") == 1
+
+
+def test_a_retried_step_leaves_the_lines_of_others_in_a_shared_log(make_flow):
+    flow = make_flow()
+    flow.paste(f"""(echo before; {shlex.join(make_retried_step(flow))} &
+        until grep -q err1 log; do sleep 0.05; done; echo other; touch go; wait $!) > log 2>&1""")
+    lines = (flow.dir / "log").read_text().splitlines()
+    assert [line for line in lines if not line.startswith("agent:")] == [
+        "before", "err1", "other", "err2", "out2"]
+
+
+def test_a_terminal_gets_a_steps_stdout_as_it_comes(make_flow):
+    flow = make_flow()
+    ours, theirs = os.openpty()
+    with open(ours) as terminal, flow.start(make_retried_step(flow), stdout=theirs) as p:
+        os.close(theirs)
+        try:
+            wait_until("the first attempt has printed", lambda: select.select([ours], [], [], 0)[0])
+        finally:
+            (flow.dir / "go").touch()
+        assert [terminal.readline(), terminal.readline()] == ["out1\n", "out2\n"]
+        p.communicate()
+    assert p.returncode == 0
 
 
 def test_a_step_says_that_no_node_takes_it(make_flow):
