@@ -282,6 +282,10 @@ struct str cli_http_location(const struct cli_http *h); /* or Content-Location; 
 bool cli_http_is_at_former_node(const struct cli_http *h);
 /* Makes every wait on this connection end with -EINTR as soon as fd is readable. */
 void cli_http_stop_on(struct cli_http *h, int fd);
+enum { CLI_CANCEL_MS = 2000 };
+/* Ignores that descriptor for CLI_CANCEL_MS, so that a node can confirm a cancellation although the
+ * signal has come twice: timeout(1) signals its child, and then its process group. */
+void cli_http_defer_stop(struct cli_http *h);
 /* Returns the descriptor to poll(2) for more of the response. If cli_http_pending() is true, call
  * cli_http_pump() without polling. */
 int cli_http_fd(const struct cli_http *h);

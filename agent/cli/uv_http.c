@@ -31,8 +31,9 @@ struct cli_http {
     uv_loop_t uv;
     struct loop loop;
     struct http_client *client;
-    int dialed;  /* a socket from cli_dial() that `client` has not taken yet, or -1 */
-    int stop_fd; /* a wait ends when this is readable; -1: none */
+    int dialed;            /* a socket from cli_dial() that `client` has not taken yet, or -1 */
+    int stop_fd;           /* a wait ends when this is readable; -1: none */
+    uint64_t stop_from_ms; /* stop_fd is not watched before this time */
     /* State of the latest request: */
     struct http_call *call; /* NULL once the request has ended */
     bool reused;            /* the request used a kept-alive connection */
@@ -213,7 +214,14 @@ static int sleep_for_loop(struct cli_http *h, int timeout_ms)
 {
     struct pollfd p[2] = { { .fd = cli_http_fd(h), .events = POLLIN },
                            { .fd = h->stop_fd, .events = POLLIN } };
-    const int timer_ms = uv_backend_timeout(&h->uv);
+    const uint64_t now_ms = sys_mono_ms();
+    int timer_ms = uv_backend_timeout(&h->uv);
+
+    if (now_ms < h->stop_from_ms) {
+        const int left_ms = (int)(h->stop_from_ms - now_ms);
+        timer_ms = timer_ms >= 0 && timer_ms < left_ms ? timer_ms : left_ms;
+        p[1].fd = -1;
+    }
     const bool timer_first = timer_ms >= 0 && (timeout_ms < 0 || timer_ms < timeout_ms);
     const int n = poll(p, 2, timer_first ? timer_ms : timeout_ms);
     if (n < 0) {
@@ -432,6 +440,11 @@ int cli_http_status(const struct cli_http *h)
 void cli_http_stop_on(struct cli_http *h, int fd)
 {
     h->stop_fd = fd;
+}
+
+void cli_http_defer_stop(struct cli_http *h)
+{
+    h->stop_from_ms = sys_mono_ms() + CLI_CANCEL_MS;
 }
 
 int cli_http_fd(const struct cli_http *h)

@@ -130,6 +130,7 @@ static void cancel_pipeline(struct wait *w)
 
     w->interrupted = true;
     cli_progress_clear(w->progress);
+    cli_http_defer_stop(w->ctx->http);
     if (post_verb(w->ctx, w->id, "cancel", NULL, &e) != 0) {
         (void)cli_fail(0, "could not cancel pipeline %s: %s", w->id, e.text);
     } else if (w->ctx->tty_err) {

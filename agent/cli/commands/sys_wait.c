@@ -54,8 +54,9 @@ struct wait {
     struct cli_progress *progress;
     struct follow streams[2];
     int signals;
-    int interrupted; /* the signal that cancelled the run; 0: none */
-    int broken;      /* stdout or stderr could not be written: -Exxx */
+    int interrupted;       /* the signal that cancelled the run; 0: none */
+    int broken;            /* stdout or stderr could not be written: -Exxx */
+    uint64_t cancelled_ms; /* when the node confirmed the cancellation; 0: it has not */
     int64_t attempt;
     bool has_explained_wait;
     bool has_asked_for_rest; /* stdout was too short at the end, and was requested once more */
@@ -192,6 +193,10 @@ static void on_signal(struct wait *w)
     if (sys_read(w->signals, &info, sizeof(info)) != (ssize_t)sizeof(info)) {
         return;
     }
+    if (info.ssi_signo == SIGTERM && w->interrupted == SIGTERM && w->cancelled_ms != 0 &&
+        sys_mono_ms() < w->cancelled_ms + CLI_CANCEL_MS) {
+        return; /* timeout(1) sends its signal twice, and the run's end is still waited for */
+    }
     int first = w->interrupted;
     w->interrupted = (int)info.ssi_signo;
     if (first != 0) {
@@ -202,7 +207,9 @@ static void on_signal(struct wait *w)
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     (void)buf_addf(&target, "/v1/runs/%s/cancel", w->id);
     cli_progress_clear(w->progress);
+    cli_http_defer_stop(w->ctx->http);
     int rc = cli_call(w->ctx, "POST", buf_cstr(&target), STR(""), NULL, NULL, &e);
+    w->cancelled_ms = rc == 0 ? sys_mono_ms() : 0;
     if (rc == -EINTR) {
         (void)cli_fail(
             0, "interrupted before the node confirmed the cancellation: run %s may go on", w->id);
