@@ -29,7 +29,7 @@ int iron_upload_name(const struct json *data, struct str *ret, struct err *e)
 
 /* Copies the old job's members that an upload cannot set, such as memory, secrets or triggers added
  * with `agent apply`. */
-static int keep_members(struct json_w *w, const struct job *old, uint64_t memory_default,
+static int keep_members(struct json_w *w, const struct job *old, const struct settings *settings,
                         struct err *e)
 {
     static const char uploaded[] = "image command env retries concurrency priority iron";
@@ -38,7 +38,7 @@ static int keep_members(struct json_w *w, const struct job *old, uint64_t memory
     struct json_w shown;
 
     json_w_begin(&shown, &text);
-    job_to_json(&shown, old, memory_default);
+    job_to_json(&shown, old, settings);
     json_w_end(&shown);
     if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &doc, NULL) != 0) {
         return err_set(e, -ENOMEM, "cannot build the job's document");
@@ -148,7 +148,7 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
     int rc = write_program(&w, p, data, image, e);
     rc = rc != 0 ? rc : write_policy(&w, data, e);
     if (old != NULL) {
-        rc = rc != 0 ? rc : keep_members(&w, old, settings->sandbox.memory, e);
+        rc = rc != 0 ? rc : keep_members(&w, old, settings, e);
     } else {
         json_kv_cstr(&w, "network", networks[settings->iron.network]);
     }

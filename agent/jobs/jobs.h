@@ -221,16 +221,16 @@ struct job *job_dup(const struct job *j); /* copies all but the payload; NULL: n
 /* Writes the members of the normalised document ("name" unless it is a one-off, "image", …) into a
  * JSON object that the caller opens and closes. Revision and times are not written. job_parse()
  * accepts the result in the same mode, for a registered job even with the revision and times that
- * an API response adds. A "memory" of memory_default (sandbox.memory) that nobody has asked for is
- * left out, since it would come back as a limit. */
-void job_to_json(struct json_w *w, const struct job *j, uint64_t memory_default);
+ * an API response adds. Unless defaults is NULL, a "memory" or "disk" of the default size that
+ * nobody has asked for is left out, since it would come back as a limit. */
+void job_to_json(struct json_w *w, const struct job *j, const struct settings *defaults);
 /* Is this a member that API responses add to a registered document? Such members are ignored, so
  * that a client can fetch a document, edit it and put it back. So is "$schema", which is for
  * editors. */
 bool job_is_reported_member(struct str member);
 /* Writes a document of a backup or of a member's revisions so that it can be applied again: without
- * a "memory" that is the number memory_default, and with that image unless it is NULL. */
-void job_write_again(struct buf *out, const struct json *kept, uint64_t memory_default,
+ * a "memory" or "disk" that is its default as a number, and with that image unless it is NULL. */
+void job_write_again(struct buf *out, const struct json *kept, const struct settings *defaults,
                      const char *image);
 /* Writes the document as one compact object, for the store and for other nodes. Equal text
  * means equal jobs. job_parse_stored() reads it. Lack of memory shows as the buffer's sticky error.

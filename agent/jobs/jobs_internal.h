@@ -34,6 +34,9 @@ int job_parse_profile_key(const struct json *v, struct job *j, struct job_proble
 void job_w_secrets(struct json_w *w, const struct job *j, bool shown);
 void job_w_services(struct json_w *w, const struct fields_row *f, const void *s);
 
+/* Writes "memory" or "disk" as a number, or as a string if is_said. The string distinguishes an
+ * explicit value from a default of the same size. 0: job_to_json() leaves the member out. */
+void job_w_size(struct json_w *w, const char *key, uint64_t bytes, bool is_said);
 /* Writes "disk" (job_data.c). */
 void job_w_disk(struct json_w *w, const struct run_limits *l);
 /* The next three functions write members of a job's document, for the table in job_fields.c: a list

@@ -145,6 +145,10 @@ enum run_network { RUN_NETWORK_NONE, RUN_NETWORK_HOST, RUN_NETWORK_NAT, RUN_NETW
 enum run_cache { RUN_CACHE_DEFAULT, RUN_CACHE_SENSITIVE, RUN_CACHE_POLLUTER, RUN_CACHE_COUNT };
 enum run_peak { RUN_PEAK_NONE, RUN_PEAK_KERNEL, RUN_PEAK_SAMPLED, RUN_PEAK_COUNT };
 
+/* How a document has declared a disk of the default size, sandbox.disk_bytes: by that size alone,
+ * or with "on": "memory". Any other disk is a limit by itself, and has RUN_DISK_SAID_NOTHING. */
+enum run_disk_said { RUN_DISK_SAID_NOTHING, RUN_DISK_SAID_SIZE, RUN_DISK_SAID_MEMORY };
+
 /* The limits that apply to this run. common/limits.h defines LIMITS_MEMBERS. */
 struct run_limits {
     LIMITS_MEMBERS;
@@ -154,8 +158,7 @@ struct run_limits {
     /* The document set the memory explicitly, even if the value equals the default sandbox.memory.
      * Not stored in the record. */
     uint8_t memory_said;
-    /* The job's document explicitly said "on": "memory" for a disk of the default size,
-     * sandbox.disk_bytes. */
+    /* enum run_disk_said. Not stored in the record. */
     uint8_t disk_said;
 };
 

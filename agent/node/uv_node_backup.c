@@ -118,7 +118,7 @@ static int job_write(struct json_w *w, const struct table_row_view *row)
 
     if (rc == 0) {
         json_w_obj(w);
-        job_to_json(w, job, 0);
+        job_to_json(w, job, NULL);
         json_w_end(w);
     }
     job_free(job);
@@ -230,7 +230,7 @@ static int job_restore(const struct restoring *x, struct err *e)
     AUTO_BUF struct buf text = BUF_INIT(JOB_DOCUMENT_MAX);
     struct query *q = x->query;
 
-    job_write_again(&text, x->value, q->node->settings.sandbox.memory, NULL);
+    job_write_again(&text, x->value, &q->node->settings, NULL);
     int rc = buf_error(&text) == 0 ? 0 : err_say(e, -EINVAL, "value: is too long");
     rc = rc == 0 && x->fired != NULL ? check_firings(x->fired, e) : rc;
     if (rc != 0) {

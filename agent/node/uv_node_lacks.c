@@ -296,7 +296,7 @@ static void check_all(struct query *q, const struct job *job,
     json_w_begin(&q->json, &q->text);
     if (x->is_preview) {
         json_kv_obj(&q->json, "document");
-        job_to_json(&q->json, job, q->node->settings.sandbox.memory);
+        job_to_json(&q->json, job, &q->node->settings);
         json_w_end(&q->json);
     }
     write_notes(q, set);

@@ -629,6 +629,29 @@ def test_a_step_is_refused_until_the_previous_release_is_gone(make_node, node_wi
     wait_until("the step is accepted", lambda: new.http("POST", "/v1/runs", step).status == 202)
 
 
+def test_only_a_disk_that_this_release_was_given_is_a_limit(make_node, node_with_image):
+    small = {"sandbox__disk_bytes": "8MiB", "node__disk": "400MiB"}
+    old = node_of(PREVIOUS, make_node, node__name="old", **small)
+    new = node_with_image(node__name="new", gossip__join=old.settings["gossip.listen"], **small)
+    await_formed([new, old])
+    job = shell("dd if=/dev/zero bs=1M count=10 > /tmp/f; true", require=["node.name=new"])
+    faults.put_job(old, "stored", job)
+    faults.put_job(new, "declared", job | {"disk": "8MiB"})
+
+    def count_attempts(node, name):
+        wait_until("the job is known", lambda: node.http("GET", f"/v1/jobs/{name}").status == 200)
+        return node.wait_run(trigger(node, name), 60)["attempt"]
+    assert [count_attempts(new, name) for name in ("stored", "declared")] == [2, 1]
+    wait_until("it has the job", lambda: old.http("GET", "/v1/jobs/declared").status == 200)
+    assert old.http("GET", "/v1/jobs/declared").json()["disk"] == 8 << 20
+    old.stop()
+    old.binary = AGENT
+    await_formed([new, old.start()])
+    assert [old.http("GET", f"/v1/jobs/{name}").json().get("disk")
+            for name in ("stored", "declared")] == [None, "8MiB"]
+    assert count_attempts(old, "declared") == 1
+
+
 def test_lists_beside_a_node_of_the_previous_release(make_node, image_tar):
     new = make_node(node__name="new")
     old = make_node(start=False, node__name="old", gossip__join=new.settings["gossip.listen"])

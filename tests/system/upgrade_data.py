@@ -124,9 +124,10 @@ class Stored:
 
     @staticmethod
     def document(node, job):
-        """Without the default memory, which only releases before 0.7.0 show."""
+        """Without the default memory and disk, which only releases before 0.7.0 show."""
         shown = node.http("GET", f"/v1/jobs/{job}").json()
-        return {key: value for key, value in shown.items() if (key, value) != ("memory", 512 << 20)}
+        defaults = ("memory", 512 << 20), ("disk", 1 << 30)
+        return {key: value for key, value in shown.items() if (key, value) not in defaults}
 
     def works(self):
         """At any time, whichever nodes are old: hooks, secrets, tokens, schedules and images."""

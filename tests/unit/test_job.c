@@ -467,7 +467,7 @@ TEST(secrets_as_variables)
     j = good(JOB_REGISTERED, stored.data);
     json_w_init(&w, &shown, false);
     json_w_obj(&w);
-    job_to_json(&w, j, 0);
+    job_to_json(&w, j, NULL);
     json_w_end(&w);
     assert_non_null(strstr(shown.data, "{\"db\":{\"env\":\"DB_PASSWORD\"}}"));
     job_free(j);
@@ -699,10 +699,46 @@ TEST(callers_set_what_the_job_lets_them)
     bad(JOB_ONE_OFF, "{\"image\":\"a:1\",\"callers\":[]}", "callers", "only for a registered job");
 }
 
+/* Earlier releases stored the default as a number, whether or not a user had written it. */
+TEST(a_stored_disk_of_the_default_size_is_shown_only_if_declared)
+{
+    static const struct {
+        const char *disk;
+        enum run_disk_said said;
+    } cases[] = {
+        { "1073741824", RUN_DISK_SAID_NOTHING },
+        { "\"1024MiB\"", RUN_DISK_SAID_SIZE },
+        { "{\"size\":1073741824,\"on\":\"memory\"}", RUN_DISK_SAID_MEMORY },
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        AUTO_BUF struct buf text = BUF_INIT(65536);
+        struct job *j = NULL;
+        struct json_w w;
+        (void)buf_addf(&text, "{\"image\":\"a:1\",\"disk\":%s}", cases[i].disk);
+        assert_int_equal(job_parse_stored(buf_str(&text), &j, &e), 0);
+        assert_int_equal(j->limits.disk_said, cases[i].said);
+        buf_reset(&text);
+        job_to_text(j, &text);
+        assert_non_null(strstr(buf_cstr(&text), cases[i].disk));
+        buf_reset(&text);
+        json_w_begin(&w, &text);
+        job_to_json(&w, j, &set);
+        json_w_end(&w);
+        assert_int_equal(strstr(buf_cstr(&text), "\"disk\"") != NULL,
+                         cases[i].said != RUN_DISK_SAID_NOTHING);
+        job_free(j);
+    }
+}
+
 TEST(normal_form_is_a_fixed_point)
 {
     static const char *const texts[] = {
         "{\"image\":\"a:1\"}",
+        "{\"image\":\"a:1\",\"disk\":1073741824}",
+        "{\"image\":\"a:1\",\"disk\":{\"files\":100}}",
+        "{\"image\":\"a:1\",\"disk\":{\"on\":\"disk\"}}",
+        "{\"image\":\"a:1\",\"disk\":{\"on\":\"memory\"},\"memory\":\"2GiB\"}",
         "{\"image\":\"a:1\",\"command\":[],\"timeout\":0.25,\"cpus\":0.333,\"grace\":0}",
         "{\"image\":\"a:1\",\"entrypoint\":[\"\\u00e9\\n\\\"\"],\"retries\":{\"max\":0}}",
         ("{\"image\":\"a:1\",\"env\":{\"Z\":\"\",\"A\":\"x\"},\"labels\":{\"q/r\":\"\\\\\"},"
@@ -718,7 +754,7 @@ TEST(normal_form_is_a_fixed_point)
         AUTO_BUF struct buf shown = BUF_INIT(65536);
         struct json_w w;
         json_w_begin(&w, &shown);
-        job_to_json(&w, a, a->limits.memory_bytes);
+        job_to_json(&w, a, &set);
         json_w_end(&w);
         struct job *b = good(JOB_REGISTERED, buf_cstr(&shown));
         job_to_text(b, &two);

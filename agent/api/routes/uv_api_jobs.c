@@ -8,7 +8,7 @@ enum { PREVIEW_MAX = 8 * JOB_DOCUMENT_MAX };
 
 void api_job_write_members(const struct api_call *c, struct json_w *w, const struct job *job)
 {
-    job_to_json(w, job, c->api->node->settings.sandbox.memory);
+    job_to_json(w, job, &c->api->node->settings);
     json_kv_u64(w, "revision", job->revision);
     json_kv_time(w, "created_at", job->created_us);
     json_kv_time(w, "updated_at", job->updated_us);
@@ -207,7 +207,7 @@ static void check_came(void *arg, const struct answer_error *error, const struct
     }
     struct json_w w;
     json_w_begin(&w, &b);
-    job_to_json(&w, job, c->api->node->settings.sandbox.memory);
+    job_to_json(&w, job, &c->api->node->settings);
     json_w_end(&w);
     api_send_json(c, 200, &b);
 }

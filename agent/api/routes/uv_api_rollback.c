@@ -116,7 +116,7 @@ static void restore_revision(struct rollback *r, struct digest ran)
         r->image.digest = ran;
         image = image_ref_format(&r->image, text);
     }
-    job_write_again(&r->document, r->revision, n->settings.sandbox.memory, image);
+    job_write_again(&r->document, r->revision, &n->settings, image);
     if (json_parse(r->document.data, r->document.len, &api_merge_limits, &doc, NULL) != 0) {
         api_fail(c, 503, "queue_full", "out of memory");
         return;

@@ -66,8 +66,8 @@ static void disk_members(struct job_parse *p, const struct json *v, const struct
 }
 
 /* Parses "disk": a size, or an object with "size", "on" and "files". In a stored document, a
- * missing "on" means memory. There, "on": "memory" appears only where the document would otherwise
- * look like one that leaves its disk at the default. */
+ * missing "on" means memory. There, the default is a number, and a limit of that size is a string
+ * or has "on": "memory". */
 void job_parse_disk(struct job_parse *p, const struct json *v)
 {
     struct run_limits *l = &p->j->limits;
@@ -88,18 +88,27 @@ void job_parse_disk(struct job_parse *p, const struct json *v)
     l->on_disk =
         on == ON_DISK || (on == ON_NOT_SAID && !p->stored && l->disk_bytes > p->most.disk_bytes);
     p->disk_in_memory = on == ON_MEMORY;
-    l->disk_said = on == ON_MEMORY && (p->stored || l->disk_bytes == p->most.disk_bytes);
+
+    const bool may_be_default = p->stored || l->disk_bytes == p->most.disk_bytes;
+    const bool has_size = p->stored ? v->type == JSON_STRING : size != NULL;
+    if (may_be_default && on == ON_MEMORY) {
+        l->disk_said = RUN_DISK_SAID_MEMORY;
+    } else if (may_be_default && has_size && !l->on_disk && l->disk_files == 0) {
+        l->disk_said = RUN_DISK_SAID_SIZE;
+    }
 }
 
 void job_w_disk(struct json_w *w, const struct run_limits *l)
 {
-    if (!l->on_disk && !l->disk_said && l->disk_files == 0) {
-        json_kv_u64(w, "disk", l->disk_bytes);
+    const bool has_place = l->on_disk || l->disk_said == RUN_DISK_SAID_MEMORY;
+
+    if (!has_place && l->disk_files == 0) {
+        job_w_size(w, "disk", l->disk_bytes, l->disk_said == RUN_DISK_SAID_SIZE);
         return;
     }
     json_kv_obj(w, "disk");
     json_kv_u64(w, "size", l->disk_bytes);
-    if (l->on_disk || l->disk_said) {
+    if (has_place) {
         json_kv_cstr(w, "on", l->on_disk ? "disk" : "memory");
     }
     if (l->disk_files != 0) {

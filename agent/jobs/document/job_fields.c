@@ -52,24 +52,22 @@ static void w_rates(struct json_w *w, const struct fields_row *f, const void *s)
     job_w_rates(w, s);
 }
 
-/* Writes "memory" as a number, or as a string if it was set explicitly. The string distinguishes an
- * explicit value from a default of the same size. 0: job_to_json() leaves the member out. */
-static void w_memory(struct json_w *w, const struct run_limits *l)
+void job_w_size(struct json_w *w, const char *key, uint64_t bytes, bool is_said)
 {
     enum { MIB = 1024 * 1024 };
     char text[32];
 
-    if (l->memory_bytes == 0) {
+    if (bytes == 0) {
         return;
     }
-    if (!l->memory_said) {
-        json_kv_u64(w, "memory", l->memory_bytes);
-    } else if (l->memory_bytes % MIB == 0) {
-        (void)snprintf(text, sizeof text, "%" PRIu64 "MiB", l->memory_bytes / MIB);
-        json_kv_cstr(w, "memory", text);
+    if (!is_said) {
+        json_kv_u64(w, key, bytes);
+    } else if (bytes % MIB == 0) {
+        (void)snprintf(text, sizeof text, "%" PRIu64 "MiB", bytes / MIB);
+        json_kv_cstr(w, key, text);
     } else {
-        (void)snprintf(text, sizeof text, "%" PRIu64, l->memory_bytes);
-        json_kv_cstr(w, "memory", text);
+        (void)snprintf(text, sizeof text, "%" PRIu64, bytes);
+        json_kv_cstr(w, key, text);
     }
 }
 
@@ -96,7 +94,7 @@ static void w_limits(struct json_w *w, const struct fields_row *f, const void *s
     }
     for (const struct limits_row *r = limits_table; r->size != 0; r++) {
         if (r->document != NULL && strcmp(r->document, "memory") == 0) {
-            w_memory(w, l);
+            job_w_size(w, "memory", l->memory_bytes, l->memory_said);
         } else if (r->document != NULL && strcmp(r->document, "disk") == 0) {
             job_w_disk(w, l);
         } else if (r->document != NULL && !is_first(r->document)) {
@@ -291,28 +289,45 @@ static void w_fields(struct json_w *w, const struct job_field *table, const stru
     }
 }
 
-void job_to_json(struct json_w *w, const struct job *j, uint64_t memory_default)
+void job_to_json(struct json_w *w, const struct job *j, const struct settings *defaults)
 {
     struct job shown = *j;
+    struct run_limits *l = &shown.limits;
 
-    if (!j->limits.memory_said && j->limits.memory_bytes == memory_default) {
-        shown.limits.memory_bytes = 0;
+    if (defaults != NULL && !l->memory_said && l->memory_bytes == defaults->sandbox.memory) {
+        l->memory_bytes = 0;
+    }
+    if (defaults != NULL && l->disk_said == RUN_DISK_SAID_NOTHING && !l->on_disk &&
+        l->disk_files == 0 && l->disk_bytes == defaults->sandbox.disk_bytes) {
+        l->disk_bytes = 0;
     }
     w_fields(w, job_fields, &shown, FIELDS_EXTERNAL);
 }
 
-void job_write_again(struct buf *out, const struct json *kept, uint64_t memory_default,
+/* Is this member a "memory" or a "disk" that the document's author has left at its default? */
+static bool is_default_size(const struct json *member, const struct settings *defaults)
+{
+    uint64_t bytes;
+
+    if (!json_uint(member, INT64_MAX, &bytes)) {
+        return false;
+    }
+    if (str_eqs(member->key, "memory")) {
+        return bytes == defaults->sandbox.memory;
+    }
+    return str_eqs(member->key, "disk") && bytes == defaults->sandbox.disk_bytes;
+}
+
+void job_write_again(struct buf *out, const struct json *kept, const struct settings *defaults,
                      const char *image)
 {
     struct json_w w;
-    uint64_t bytes;
 
     json_w_begin(&w, out);
     JSON_EACH (v, kept) {
         if (image != NULL && str_eqs(v->key, "image")) {
             json_kv_cstr(&w, "image", image);
-        } else if (!str_eqs(v->key, "memory") || !json_uint(v, INT64_MAX, &bytes) ||
-                   bytes != memory_default) {
+        } else if (!is_default_size(v, defaults)) {
             json_w_keystr(&w, v->key);
             json_w_value(&w, v);
         }

@@ -1,5 +1,6 @@
 """A run that fills a disk which nobody declared runs again with more, and its job learns that."""
 import contextlib
+import json
 
 import pytest
 
@@ -83,10 +84,33 @@ def test_a_run_without_retries_fails_and_still_teaches(node):
     assert summarize(run(node, "once", 10)) == ("succeeded", 1, 15)
 
 
-@pytest.mark.parametrize("disk", ["4MiB", {"on": "memory"}])
+@pytest.mark.parametrize("disk", ["4MiB", {"on": "memory"}, "8MiB", 8 * MIB, {"size": "8MiB"}])
 def test_a_declared_disk_is_a_limit_that_a_program_may_reach(node, disk):
     put_job(node, "declared", shell(FILL + "fill > /tmp/f; true", disk=disk))
     assert summarize(run(node, "declared", 40))[:2] == ("succeeded", 1)
+
+
+def test_the_option_is_a_limit_at_the_default_size(node):
+    node.cli("submit", "--wait", "--disk", "8MiB", "lab/busybox:1", "--", "sh", "-c",
+             "dd if=/dev/zero bs=1M count=20 > /tmp/f 2>/dev/null; true")
+    assert summarize(node.http("GET", "/v1/runs").json()["runs"][0]) == ("succeeded", 1, 8)
+
+
+@pytest.mark.parametrize("disk, shown, attempts", [(None, None, 2), (8 * MIB, "8MiB", 1)])
+def test_an_export_a_rollback_and_a_restore_keep_whether_the_disk_is_declared(
+        node, tmp_path, disk, shown, attempts):
+    script = FILL + "fill > /tmp/f; true"
+    put_job(node, "j", shell(script, disk=disk, memory="64MiB"))
+    fetched = node.http("GET", "/v1/jobs/j").body
+    assert json.loads(fetched).get("disk") == shown
+    assert b"unchanged" in node.cli("apply", "-f", "-", stdin=fetched).stdout
+    put_job(node, "j", shell(script, disk="4MiB"))
+    node.cli("rollback", "j")
+    node.cli("backup", "--cluster", tmp_path / "backup", "--no-key")
+    node.cli("jobs", "rm", "j")
+    node.cli("restore", tmp_path / "backup")
+    assert node.http("GET", "/v1/jobs/j").json().get("disk") == shown
+    assert summarize(run(node, "j", 10))[:2] == ("succeeded", attempts)
 
 
 def test_the_next_attempt_goes_to_the_node_with_a_disk_that_is_large_enough(image_tar):
