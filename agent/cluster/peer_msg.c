@@ -179,6 +179,7 @@ static const struct fields_row turn_fields[] = {
     TURN(is_nested, BOOL),
     TURN(is_last, BOOL),
     TURN(is_urgent, BOOL),
+    TURN(timeout_ms, UINT),
     TURN(disk_bytes, UINT),
     TURN(disk_milli, UINT),
     TURN(has_waited_long, BOOL),

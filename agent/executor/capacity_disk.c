@@ -60,9 +60,20 @@ void capacity_release_disk_time(struct hold *h)
 {
     if (h->disk.milli != 0 || h->turn.disk_milli != 0) {
         capacity_gauge_count_end(&h->disk.on->gauge, h->turn.disk_milli % 1000 == 0);
+        if (h->turn.starting > 1) {
+            capacity_gauge_count_burst_end(
+                &h->disk.on->gauge, (double)h->disk.age_us < 450 * (double)h->turn.timeout_ms);
+        }
     }
     set_hold(h, 0, 0);
     h->disk.on->runs--;
+}
+
+/* A new job with a longer timeout does not wait for its first end: that may be far away. */
+static bool is_timeout_near(const struct route_turn *turn)
+{
+    return turn->alone_us != 0 ? turn->is_urgent
+                               : turn->timeout_ms != 0 && turn->timeout_ms < 60000;
 }
 
 void capacity_describe_disk(const struct capacity *r, const struct route_request *req,
@@ -82,7 +93,10 @@ void capacity_describe_disk(const struct capacity *r, const struct route_request
         d = other->milli > d->milli || is_wider ? other : d;
     }
     s->disk_milli = d->milli;
-    s->disk_width = d->gauge.width > 1 ? d->gauge.width : 0;
+    const uint32_t width = req != NULL && is_timeout_near(&req->turn)
+                               ? capacity_gauge_get_safe_width(&d->gauge)
+                               : d->gauge.width;
+    s->disk_width = width > 1 ? width : 0;
     s->disk_ways = d->gauge.ways > 1 ? d->gauge.ways : 0;
 }
 

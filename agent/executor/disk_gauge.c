@@ -78,6 +78,7 @@ void capacity_gauge_begin(struct disk_gauge *g, uint32_t key)
     if (key != g->key) {
         g->key = key;
         g->was_saturated = false;
+        g->tight_ends = 0;
         forget_levels(g, 0);
         choose_width(g);
     }
@@ -120,6 +121,16 @@ void capacity_gauge_count_end(struct disk_gauge *g, bool only_reads)
 {
     g->cap_ends -= g->cap_ends != 0;
     g->ends += !only_reads && g->ends < UINT32_MAX;
+}
+
+uint32_t capacity_gauge_get_safe_width(const struct disk_gauge *g)
+{
+    return g->tight_ends >= CAP_ENDS || g->width < 1U << g->best ? g->width : 1U << g->best;
+}
+
+void capacity_gauge_count_burst_end(struct disk_gauge *g, bool had_time_to_spare)
+{
+    g->tight_ends = had_time_to_spare ? CAP_ENDS : g->tight_ends % CAP_ENDS + 1;
 }
 
 void capacity_gauge_retreat(struct disk_gauge *g, double crowd)

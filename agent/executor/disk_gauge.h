@@ -30,6 +30,7 @@ struct disk_gauge {
     uint32_t width;         /* route_sharing.disk_width; 0 stands for 1 */
     uint32_t ways;          /* route_sharing.disk_ways; likewise */
     bool was_saturated;     /* more runs have not brought more throughput */
+    uint32_t tight_ends;    /* see capacity_gauge_get_safe_width() */
     uint32_t cap, cap_ends; /* the largest width until so many more runs have ended */
 };
 
@@ -43,6 +44,11 @@ void capacity_gauge_add(struct disk_gauge *g, double crowd_before, double crowd,
 double capacity_gauge_estimate_slowdown(const struct disk_gauge *g, double crowd);
 /* A run that waited for a disk has ended. `only_reads`: it did little else. */
 void capacity_gauge_count_end(struct disk_gauge *g, bool only_reads);
+/* Returns the width for a run that would time out if the width were tried in vain. That is no more
+ * than the best level, until a run of a burst has ended with half of its time to spare, or many
+ * have ended without. Only such a run shows what other nodes on the same disk add. */
+uint32_t capacity_gauge_get_safe_width(const struct disk_gauge *g);
+void capacity_gauge_count_burst_end(struct disk_gauge *g, bool had_time_to_spare);
 /* A run has timed out because of this crowd. */
 void capacity_gauge_retreat(struct disk_gauge *g, double crowd);
 

@@ -22,6 +22,7 @@ struct route_turn capacity_describe_turn(const struct run *run, const struct job
 
     return (struct route_turn){ .key = hash % INT32_MAX + 1,
                                 .priority = run->policy.priority,
+                                .timeout_ms = run->limits.timeout_ms,
                                 .threads_min = (uint32_t)((run->limits.cpus_milli + 999) / 1000),
                                 .is_of_batch = run_is_of_batch(run),
                                 .is_parent = submits && !is_nested,

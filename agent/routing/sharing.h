@@ -35,6 +35,7 @@ struct route_turn {
     uint32_t key;
     uint32_t priority;
     uint64_t alone_us;      /* expected time on an idle node; 0: no such run has ended */
+    uint64_t timeout_ms;    /* 0: none */
     uint32_t starting;      /* runs of the job that could start now, with this run; 0: as 1 */
     uint32_t cluster_milli; /* processors of the nodes among which those runs are divided */
     uint32_t threads_min;   /* with fewer threads the run would risk its timeout */

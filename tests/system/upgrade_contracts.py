@@ -21,6 +21,7 @@ CORRECTED = re.compile("|".join((
     r"\.(left_out|cache_sensitive)\b",
     r"^/v1/profiles.*\.limits\.cpu_weight\b",
     r"^/v1/jobs\b.*\.(memory|disk)\b",
+    r"\.disk\.mib_per_second\b",
     r"/preview.*\.warnings\b",
     # Which figures a short run has is chance, so only test_openapi holds the others.
     r"^/v1/runs.*\.resources\.(?!cpu_seconds|memory_peak_source|samples)",

@@ -18,6 +18,7 @@ struct batch {
     bool is_gradual; /* the disk approaches its ways slowly, as a real SSD does */
     double before_us, read_us, after_us; /* a run alone: it sleeps, reads and sleeps */
     bool is_known;
+    uint64_t timeout_ms;
 };
 
 struct outcome {
@@ -48,10 +49,14 @@ static double get_alone_us(const struct batch *b)
 
 static struct route_request make_request(const struct batch *b, unsigned job, bool is_known)
 {
-    struct route_request req = { .memory_bytes = 1, .turn = { .key = job + 1 } };
+    struct route_request req = {
+        .memory_bytes = 1,
+        .turn = { .key = job + 1, .starting = b->runs, .timeout_ms = b->timeout_ms }
+    };
 
     if (is_known) {
         req.cores_milli = 10;
+        req.turn.is_urgent = b->timeout_ms != 0 && get_alone_us(b) > 250.0 * (double)b->timeout_ms;
         req.turn.alone_us = (uint64_t)get_alone_us(b);
         req.turn.disk_milli =
             b->ways != 0 ? route_round_disk_milli(b->read_us / get_alone_us(b)) : 0;
@@ -172,6 +177,19 @@ TEST(a_new_jobs_readers_take_turns_from_its_first_wave_on)
 
     assert_in_range(play(b, 0).longest_us, 2e6, 4.2e6);
     assert_in_range(compare_with_best(b), 99, 105);
+}
+
+TEST(more_readers_are_tried_only_if_the_timeout_leaves_time_for_that)
+{
+    const struct batch tight = {
+        2, 12, .ways = 1, .read_us = 2e6, .is_known = true, .timeout_ms = 3000
+    };
+    const struct batch fast = {
+        16, 400, .ways = 8, .read_us = 2e6, .is_known = true, .timeout_ms = 7000
+    };
+
+    assert_in_range(play(tight, 0).longest_us, 2e6, 2.1e6);
+    assert_in_range(compare_with_best(fast), 95, 115);
 }
 
 TEST(a_fast_disk_gets_many_readers)
