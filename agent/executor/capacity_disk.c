@@ -69,13 +69,6 @@ void capacity_release_disk_time(struct hold *h)
     h->disk.on->runs--;
 }
 
-/* A new job with a longer timeout does not wait for its first end: that may be far away. */
-static bool is_timeout_near(const struct route_turn *turn)
-{
-    return turn->alone_us != 0 ? turn->is_urgent
-                               : turn->timeout_ms != 0 && turn->timeout_ms < 60000;
-}
-
 void capacity_describe_disk(const struct capacity *r, const struct route_request *req,
                             struct route_sharing *s)
 {
@@ -93,7 +86,7 @@ void capacity_describe_disk(const struct capacity *r, const struct route_request
         d = other->milli > d->milli || is_wider ? other : d;
     }
     s->disk_milli = d->milli;
-    const uint32_t width = req != NULL && is_timeout_near(&req->turn)
+    const uint32_t width = req != NULL && route_is_timeout_near(&req->turn)
                                ? capacity_gauge_get_safe_width(&d->gauge)
                                : d->gauge.width;
     s->disk_width = width > 1 ? width : 0;
@@ -114,7 +107,9 @@ static uint32_t choose_hold(const struct hold *h)
         return h->disk.milli;
     }
     /* Half, because such runs tend to read all at once, and leave the disks idle in between. */
-    const uint32_t least = is_expected ? h->turn.disk_milli / 2 : 0;
+    const uint32_t usual = is_expected ? h->turn.disk_milli / 2 : 0;
+    /* A run that waits for a processor for a moment must not let in another that it cannot bear. */
+    const uint32_t least = route_is_timeout_near(&h->turn) ? h->turn.disk_milli : usual;
     const uint32_t milli = least > measured ? least : measured;
     /* Small changes are left out, because each change makes the node publish its load. */
     const bool is_near = milli + 100 > h->disk.milli && h->disk.milli + 100 > milli;

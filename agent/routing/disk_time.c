@@ -21,6 +21,14 @@ uint32_t route_get_first_disk_hold(const struct route_turn *turn)
     return turn->disk_milli != 0 ? 1000 : 0;
 }
 
+/* A new job with a longer timeout does not count: its first end may be far away. */
+bool route_is_timeout_near(const struct route_turn *turn)
+{
+    return turn->alone_us != 0
+               ? turn->is_urgent
+               : turn->timeout_ms != 0 && turn->timeout_ms < 2 * ROUTE_LONG_US / 1000;
+}
+
 /* What was learned may be out of date, so the run may wait as much as its job's other runs do. */
 static double guess_own_milli(const struct route_request *req, const struct route_share *share)
 {
@@ -41,9 +49,10 @@ bool route_is_disk_busy(const struct route_request *req, const struct route_cand
     const double shares = turn->priority > share.priority ? 2 : 1;
     /* A peer publishes the figures of its busiest disk, which may not be the run's. */
     const bool passes = !c->local || turn->is_short || turn->priority != 0 || turn->has_waited_long;
-    const double room = turn->is_urgent ? 2000 * fmax(1, s->disk_ways) + 1000 : 2 * width + 2000;
+    const bool is_tight = route_is_timeout_near(turn);
+    const double room = is_tight ? 2000 * fmax(1, s->disk_ways) + 1000 : 2 * width + 2000;
 
-    return share.disk_milli + own * idle_part > shares * width + overlap_milli ||
+    return share.disk_milli + own * (is_tight ? 1 : idle_part) > shares * width + overlap_milli ||
            (own >= ROUTE_DISK_MILLI_MIN && !passes && s->disk_milli + own > fmax(room, width));
 }
 

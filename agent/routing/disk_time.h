@@ -24,6 +24,8 @@ enum { ROUTE_DISK_MILLI_MIN = 150 };
 uint32_t route_round_disk_milli(double part);
 /* Returns what a run holds until it is measured. It may do all its reading first. */
 uint32_t route_get_first_disk_hold(const struct route_turn *turn);
+/* Might the run time out if it shared its disk with a few others? */
+bool route_is_timeout_near(const struct route_turn *turn);
 /* Does the run have to wait for its turn on the candidate's disks? */
 bool route_is_disk_busy(const struct route_request *req, const struct route_candidate *c);
 

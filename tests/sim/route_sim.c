@@ -264,8 +264,11 @@ static void describe_turn(const struct rsim *s, const struct run *r, struct rout
     for (unsigned i = 0; i < s->nodes; i++) {
         fastest = c[i].learned.mean_us < fastest->mean_us ? &c[i].learned : fastest;
         c[i].sharing.kept_slots = c[i].slots_free;
+        c[i].sharing.disk_width = c[i].sharing.disk_ways = c[i].slots; /* readers never contend */
     }
-    req->turn = (struct route_turn){ .key = r->job + 1, .is_of_batch = r->is_of_batch };
+    req->turn = (struct route_turn){ .key = r->job + 1,
+                                     .is_of_batch = r->is_of_batch,
+                                     .disk_milli = s->job[r->job].part_seconds[0] > 0 ? 1000 : 0 };
     route_add_learned_turn(req, fastest, 0);
     for (const struct run *other = w->live; other < w->live + w->live_len; other++) {
         const struct route_request its = { .cores_milli = other->cores_milli, .turn = other->turn };
@@ -299,12 +302,10 @@ static ptrdiff_t place(struct rsim *s, struct run *r)
     struct route_candidate c[RSIM_NODES_MAX];
     struct route_verdict v[RSIM_NODES_MAX];
     struct route_decision d;
-    const bool is_reader = s->job[r->job].part_seconds[0] > 0;
     r->cores_milli = r->cores_milli != 0 ? r->cores_milli : find_learned_cores(s, r);
     struct route_request req = { .policy = w->policy,
                                  .rng = &w->dice,
                                  .cores_milli = r->cores_milli,
-                                 .turn.disk_milli = is_reader ? 1000 : 0,
                                  .batch_waiting = r->is_of_batch ? w->batch_waiting : 0,
                                  .waited_us = (uint64_t)((w->now - r->came) * 1e6) };
     const struct route_query q = { .job = job_name(s, r->job),

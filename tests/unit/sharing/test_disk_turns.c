@@ -190,6 +190,9 @@ TEST(more_readers_are_tried_only_if_the_timeout_leaves_time_for_that)
 
     assert_in_range(play(tight, 0).longest_us, 2e6, 2.1e6);
     assert_in_range(compare_with_best(fast), 95, 115);
+    struct batch computing = tight;
+    computing.before_us = 5e5;
+    assert_in_range(play(computing, 0).longest_us, 2.5e6, 2.6e6);
 }
 
 TEST(a_fast_disk_gets_many_readers)
