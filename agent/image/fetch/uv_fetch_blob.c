@@ -94,11 +94,13 @@ struct image_fetch_blob {
     bool restart; /* the next request starts again at offset 0 */
 
     uint32_t excluded; /* bit mask of sources that lack the blob or sent wrong bytes */
+    uint32_t guessed;  /* those of them that lacked it before the holders were listed again */
     uint32_t given;    /* bit mask of sources that sent the bytes so far */
     uint32_t busy;     /* bit mask of members whose latest response was a refusal */
-    uint64_t retry_ms[IMAGE_SOURCES_MAX];    /* while any is busy: when each may be asked again */
-    uint64_t listed_ms;                      /* when the holders were last listed again */
-    bool is_refused;                         /* the transfer counts in fetcher->refused */
+    uint64_t retry_ms[IMAGE_SOURCES_MAX]; /* while any is busy: when each may be asked again */
+    uint64_t listed_ms;                   /* when the holders were last listed again */
+    bool is_relisted; /* the sources are holders; the first ones may be any members */
+    bool is_refused;  /* the transfer counts in fetcher->refused */
     uint64_t bytes_per_s[IMAGE_SOURCES_MAX]; /* of each source; 0: not measured */
     uint64_t measured_ms, measured_bytes;    /* the start of the current measurement */
     unsigned moves;                          /* away from slow sources */
@@ -209,7 +211,7 @@ static void relist_sources(struct image_fetch_blob *b, size_t keep)
         if (old >= 0) {
             retry_ms[i] = b->retry_ms[old];
             bytes_per_s[i] = b->bytes_per_s[old];
-            excluded |= (b->excluded >> old & 1U) << i;
+            excluded |= ((b->excluded & ~b->guessed) >> old & 1U) << i;
             busy |= (b->busy >> old & 1U) << i;
         }
     }
@@ -217,6 +219,8 @@ static void relist_sources(struct image_fetch_blob *b, size_t keep)
     memcpy(b->retry_ms, retry_ms, sizeof(retry_ms));
     memcpy(b->bytes_per_s, bytes_per_s, sizeof(bytes_per_s));
     b->excluded = excluded;
+    b->guessed = 0;
+    b->is_relisted = true;
     b->busy = busy;
     /* A sender may have left the list, so no single source is blamed for bytes of others. */
     b->given = b->given == 1U << keep ? 1U : (b->given != 0) * UINT32_MAX;
@@ -300,6 +304,7 @@ static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
         b->busy |= 1U << b->current;
     } else if (image_ask_is_final(rc) || (is_silent && b->origins->is_timeout_final)) {
         b->excluded |= 1U << b->current;
+        b->guessed |= rc == -ENOENT && !b->is_relisted ? 1U << b->current : 0;
     } else if (made_progress(b)) {
         b->attempts = 0;
         relist_sources(b, b->current); /* others may have finished during a long transfer */
