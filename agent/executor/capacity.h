@@ -91,8 +91,10 @@ void capacity_set_memory(struct capacity *r, struct ulid run, uint32_t attempt,
 bool capacity_follow_demand(struct capacity *r, struct ulid run, uint32_t demand_milli,
                             uint64_t age_us);
 
-/* The same for its disk time: it has waited for I/O for wait_us since the last call. */
-bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, uint64_t wait_us);
+/* The same for its disk time: since the last call it has waited for I/O for wait_us, and for a
+ * processor for cpu_wait_us. */
+bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, uint64_t wait_us,
+                          uint64_t cpu_wait_us);
 /* Tells the gauge what the disks have done while runs waited, in elapsed_us since the last call; 0
  * if that was long ago. Returns true if there is room for more runs now. */
 bool capacity_measure_disks(struct capacity *r, uint64_t elapsed_us, const struct diskstats *stats);

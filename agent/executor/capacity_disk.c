@@ -116,7 +116,8 @@ static uint32_t choose_hold(const struct hold *h)
     return is_near && milli != 1000 ? h->disk.milli : milli;
 }
 
-bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, uint64_t wait_us)
+bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, uint64_t wait_us,
+                          uint64_t cpu_wait_us)
 {
     struct hold *h = map_get(&r->holds, ulid_key(&run));
 
@@ -138,7 +139,9 @@ bool capacity_follow_disk(struct capacity *r, struct ulid run, uint64_t age_us, 
     const double alone = waiting / capacity_gauge_estimate_slowdown(&d->gauge, crowd);
     h->disk.alone_us += alone * elapsed_us;
     h->disk.delayed_us += (waiting - alone) * elapsed_us;
-    h->disk.recent += (alone / (1 - waiting + alone) - h->disk.recent) *
+    /* The rest of the time is what the run would have spent alone on other things. */
+    const double rest = fmax(0.01, 1 - waiting - (double)cpu_wait_us / elapsed_us);
+    h->disk.recent += (alone / (rest + alone) - h->disk.recent) *
                       fmin(1, elapsed_us / fmin((double)age_us, RECENT_US));
     set_hold(h, choose_hold(h), waiting);
     return h->disk.milli < held;
@@ -196,8 +199,8 @@ struct capacity_disk_time capacity_get_disk_time(const struct capacity *r, struc
     }
     const double wait_us = h->disk.alone_us + h->disk.delayed_us;
     double delayed_us = h->disk.delayed_us;
-    if (is_late && h->expected_us != 0) {
-        /* Other programs' I/O can mislead the gauge, and no run should fail for that. */
+    /* The gauge may not know yet or may be misled, and no run should fail for that. */
+    if (is_late && (h->expected_us != 0 || !capacity_gauge_knows_alone(&h->disk.on->gauge))) {
         delayed_us = fmax(delayed_us, fmin(wait_us - wait_us / fmax(1, h->disk.most_crowd),
                                            (double)h->disk.age_us - (double)h->expected_us));
     }

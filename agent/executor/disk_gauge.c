@@ -105,6 +105,11 @@ void capacity_gauge_add(struct disk_gauge *g, double crowd_before, double crowd,
     }
 }
 
+bool capacity_gauge_knows_alone(const struct disk_gauge *g)
+{
+    return get_throughput(&g->levels[0]) > 0;
+}
+
 double capacity_gauge_estimate_slowdown(const struct disk_gauge *g, double crowd)
 {
     const double alone = get_throughput(&g->levels[0]);

@@ -47,7 +47,8 @@ static bool follow_disk(struct attempt *a, const struct telemetry_reading *now, 
 
     a->io_wait_us += wait_us;
     return (a->meter.base.has & TELEMETRY_HAS_PSI_IO) != 0 &&
-           capacity_follow_disk(a->node->executor->capacity, a->run.id, at_us, wait_us);
+           capacity_follow_disk(a->node->executor->capacity, a->run.id, at_us, wait_us,
+                                since(a->delay.some_us, now->psi_cpu_us));
 }
 
 /* Reads what the disks do while a run waits for I/O. Returns true if that has made room. */
@@ -74,13 +75,14 @@ static bool add_reading(struct attempt *a, const struct telemetry_reading *now, 
     const uint64_t at_us = sys_mono_us() - a->started_us;
     const double part =
         (double)since(a->io_wait_us, now->psi_io_us) / (double)(since(a->delay.at_us, at_us) + 1);
+    const bool is_freed = follow_disk(a, now, at_us);
 
     telemetry_delay_add(&a->delay, now, at_us, busy_milli);
     if (part > waiting_min) {
         *has_waited = true;
         a->delay.due_us = MIN(a->delay.due_us, at_us + DISK_INTERVAL_US);
     }
-    return follow_disk(a, now, at_us);
+    return is_freed;
 }
 
 static void read_all(void *arg)

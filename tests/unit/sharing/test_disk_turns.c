@@ -102,7 +102,7 @@ static void step(struct sim *s, struct outcome *o)
         }
         r->age_us += STEP_US;
         r->done_us += STEP_US * (reads ? served / readers : 1);
-        (void)capacity_follow_disk(s->room, make_id(i), r->age_us, reads ? STEP_US : 0);
+        (void)capacity_follow_disk(s->room, make_id(i), r->age_us, reads ? STEP_US : 0, 0);
         if (r->age_us >= SECOND_US) {
             (void)capacity_follow_demand(s->room, make_id(i), 10, r->age_us);
         }
