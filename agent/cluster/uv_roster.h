@@ -85,6 +85,8 @@ uint32_t roster_get_next_silent_runner(const struct node *n, size_t *pos);
  * none. */
 enum { ROSTER_UNCONFIRMED_CAP = 1024 };
 const char *roster_list_unconfirmed_nodes(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP]);
+/* Stores this node's capabilities now, and not at the next refresh: it may die before that. */
+void roster_save_capabilities(struct node *n);
 /* Returns the node's last capability row (rows.h), valid until the next event; empty if there is
  * none. */
 struct str roster_get_capabilities(const struct node *n, const char *name);

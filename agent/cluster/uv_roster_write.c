@@ -261,3 +261,9 @@ void roster_refresh_rows(struct node *n)
         }
     }
 }
+
+void roster_save_capabilities(struct node *n)
+{
+    n->cluster->roster->written_ms = 0;
+    roster_refresh_rows(n);
+}

@@ -5,6 +5,7 @@
 
 #include "agent/base/files.h"
 #include "agent/cluster/rows.h"
+#include "agent/cluster/uv_roster.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "common/mem.h"
@@ -78,6 +79,9 @@ void executor_on_inventory(void *arg, struct json_doc *inventory)
     say_news(n, before != NULL ? json_root(before) : NULL, json_root(inventory));
     inventory_set(inventory_of(n), inventory);
     facts_changed(n);
+    if (n->executor->said_hello && json_first(json_root(inventory), "volumes") != NULL) {
+        roster_save_capabilities(n); /* a volume's copy counts also while its node is away */
+    }
 }
 
 /* Restores the measured cache savings from the facts that this node published in the

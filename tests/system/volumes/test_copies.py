@@ -168,3 +168,16 @@ def test_an_empty_read_only_copy_is_no_copy(
     (empty / "model").touch()
     c["b"].reload()
     assert finish(c["b"], run)["said"] == "model\n"
+
+
+def test_a_copy_counts_although_its_node_dies_right_after_it_got_the_volume(
+        own_cluster: Callable[..., Cluster], image_tar: pathlib.Path,  # noqa: F811
+        tmp_path: pathlib.Path) -> None:
+    c = form(own_cluster([]), image_tar, a=directory(tmp_path / "first"), b=tmp_path / "first")
+    c.add("c", volumes__v=tmp_path / "late")
+    c.whole()
+    directory(tmp_path / "late")
+    c["c"].reload()
+    await_copies(c["a"], {"a, b", "c"})
+    c.kill("c")
+    await_placement(c["a"], start(c["a"], COUNT, "after", mounts=MOUNTS), DIFFERS)
