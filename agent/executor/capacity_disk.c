@@ -58,11 +58,15 @@ void capacity_hold_disk_time(struct capacity *r, struct hold *h, const struct ne
 
 void capacity_release_disk_time(struct hold *h)
 {
+    /* With twice the readers, a run that took this part of its timeout would still end in time. */
+    enum { SPARE_PER_MILLE = 450 };
+    struct disk_gauge *gauge = &h->disk.on->gauge;
+
     if (h->disk.milli != 0 || h->turn.disk_milli != 0) {
-        capacity_gauge_count_end(&h->disk.on->gauge, h->turn.disk_milli % 1000 == 0);
+        capacity_gauge_count_end(gauge, h->turn.disk_milli == 0 || h->turn.disk_milli == 1000);
         if (h->turn.starting > 1) {
-            capacity_gauge_count_burst_end(
-                &h->disk.on->gauge, (double)h->disk.age_us < 450 * (double)h->turn.timeout_ms);
+            capacity_gauge_count_burst_end(gauge, (double)h->disk.age_us <
+                                                      SPARE_PER_MILLE * (double)h->turn.timeout_ms);
         }
     }
     set_hold(h, 0, 0);

@@ -40,7 +40,7 @@ void capacity_gauge_begin(struct disk_gauge *g, uint32_t key);
  * disk; here at the start of that time and at its end. */
 void capacity_gauge_add(struct disk_gauge *g, double crowd_before, double crowd,
                         uint64_t elapsed_us, struct diskstats_work work);
-bool capacity_gauge_knows_alone(const struct disk_gauge *g); /* is level 1 measured? */
+bool capacity_gauge_knows_alone(const struct disk_gauge *g); /* was one reader measured? */
 /* Returns how many times as long a run waits in this crowd as it would alone. */
 double capacity_gauge_estimate_slowdown(const struct disk_gauge *g, double crowd);
 /* A run that waited for a disk has ended. `only_reads`: it did little else. */

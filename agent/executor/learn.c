@@ -116,12 +116,12 @@ bool learn_should_wait_for_disk(const struct route_learn *l, const struct run *r
 
 static enum route_outcome outcome_of(const struct run *run, const struct job_result *r)
 {
-    /* ROUTE_OUTCOME_ILLEGAL only for a job or a step: other runs share their image's profile
-     * but are different programs, so an illegal instruction in one says nothing about the others.
-     */
     if (job_result_needs_disk(r)) {
         return ROUTE_OUTCOME_CUT;
     }
+    /* ROUTE_OUTCOME_ILLEGAL only for a job or a step: other runs share their image's profile
+     * but are different programs, so an illegal instruction in one says nothing about the others.
+     */
     if (job_result_is_illegal(r)) {
         return learn_is_named(run) ? ROUTE_OUTCOME_ILLEGAL : ROUTE_OUTCOME_FAILED;
     }

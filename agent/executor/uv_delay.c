@@ -35,20 +35,15 @@ void executor_delay_begin(struct attempt *a)
     read_at(x, now + a->delay.due_us, now);
 }
 
-static uint64_t since(uint64_t before, uint64_t now)
-{
-    return now > before ? now - before : 0;
-}
-
 /* Gives the attempt's wait for I/O to its hold. Returns true if that may have made room. */
 static bool follow_disk(struct attempt *a, const struct telemetry_reading *now, uint64_t at_us)
 {
-    const uint64_t wait_us = since(a->io_wait_us, now->psi_io_us);
+    const uint64_t wait_us = telemetry_since(a->io_wait_us, now->psi_io_us);
 
     a->io_wait_us += wait_us;
     return (a->meter.base.has & TELEMETRY_HAS_PSI_IO) != 0 &&
            capacity_follow_disk(a->node->executor->capacity, a->run.id, at_us, wait_us,
-                                since(a->delay.some_us, now->psi_cpu_us));
+                                telemetry_since(a->delay.some_us, now->psi_cpu_us));
 }
 
 /* Reads what the disks do while a run waits for I/O. Returns true if that has made room. */
@@ -73,8 +68,8 @@ static bool add_reading(struct attempt *a, const struct telemetry_reading *now, 
                         bool *has_waited)
 {
     const uint64_t at_us = sys_mono_us() - a->started_us;
-    const double part =
-        (double)since(a->io_wait_us, now->psi_io_us) / (double)(since(a->delay.at_us, at_us) + 1);
+    const double part = (double)telemetry_since(a->io_wait_us, now->psi_io_us) /
+                        (double)(telemetry_since(a->delay.at_us, at_us) + 1);
     const bool is_freed = follow_disk(a, now, at_us);
 
     telemetry_delay_add(&a->delay, now, at_us, busy_milli);
@@ -139,7 +134,7 @@ void executor_delay_end(struct attempt *a, const struct telemetry_reading *end,
     const bool is_late = totals->elapsed_us / 1000 >= a->run.limits.timeout_ms;
     const struct capacity_disk_time disk = capacity_get_disk_time(capacity, a->run.id, is_late);
     /* One thread may have waited for a disk while another computed. */
-    const uint64_t idle_us = since(
+    const uint64_t idle_us = telemetry_since(
         totals->delayed_us + totals->cpu_total_us * 1000 / a->delay.cpus_milli, totals->elapsed_us);
     totals->disk_alone_us = disk.alone_us;
     totals->disk_delayed_us = disk.delayed_us < idle_us ? disk.delayed_us : idle_us;

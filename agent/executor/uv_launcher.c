@@ -171,6 +171,18 @@ bool attempt_test_stream_end(const struct attempt *a, int dirfd, enum sandbox_st
     return test(read_stream_end(a, dirfd, stream, bytes, text));
 }
 
+/* Has the program said that it lacks space, and not of /dev/shm or /dev/full? One that failed with
+ * an empty log may have said so on stdout. */
+static bool has_reported_full_disk(const struct attempt *a, const struct sandbox_result *r,
+                                   const struct job_result *result, struct str log_end)
+{
+    if (r->stderr_bytes == 0 && result->exit_code != 0) {
+        return attempt_test_stream_end(a, a->node->dirs.runs, SANDBOX_STDOUT, r,
+                                       spec_reports_no_space);
+    }
+    return spec_reports_no_space(log_end) && !str_contains(log_end, "/dev/");
+}
+
 /* Builds the attempt's result from the launcher's report, and learns from it. */
 static void result_of(struct attempt *a, const struct sandbox_ended *s, struct job_result *ret,
                       char detail[ERR_TEXT_MAX])
@@ -210,13 +222,8 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     }
     (void)attempt_remove_full_cache(a, r->fullest_cache, spec_reports_no_space(log_end), ret,
                                     detail);
+    attempt_end_data(a, s, elapsed, has_reported_full_disk(a, r, ret, log_end), ret, detail);
     /* A program with an empty log may have printed its error to stdout. */
-    attempt_end_data(
-        a, s, elapsed,
-        r->stderr_bytes != 0 || ret->exit_code == 0
-            ? spec_reports_no_space(log_end) && !str_contains(log_end, "/dev/")
-            : attempt_test_stream_end(a, n->dirs.runs, SANDBOX_STDOUT, r, spec_reports_no_space),
-        ret, detail);
     if (spec_may_lack_network(&a->run.limits, ret) &&
         attempt_test_stream_end(a, n->dirs.runs,
                                 r->stderr_bytes != 0 ? SANDBOX_STDERR : SANDBOX_STDOUT, r,

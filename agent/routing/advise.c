@@ -173,7 +173,8 @@ double route_advice_capacity(const struct route_advice *a, size_t k)
     struct route_amount mix = a->mix;
     double runs = 0;
 
-    /* A run that mostly waits frees all but its processors no sooner on a faster node. */
+    /* A faster node needs less processor time for a run. The run is taken to hold its other
+     * resources for as long as before. */
     mix.cpu_milli = (uint64_t)((double)mix.cpu_milli / fmax(1, speed));
     for (const struct route_advice_node *n = a->nodes; n < a->nodes + a->nodes_len; n++) {
         const double part = route_measure_part(&mix, &n->size) / ROUTE_ADVICE_MIX;

@@ -44,7 +44,7 @@ struct route_advice {
     double held_more_s; /* the part of held.cpu_s from jobs that hold more than their processors */
     double peak_runs;
     double busy_s; /* for which the jobs' runs held a slot */
-    /* ROUTE_ADVICE_MIX runs of the jobs, each job in proportion to its part of busy_s. */
+    /* What ROUTE_ADVICE_MIX typical runs hold together. Each job counts by its part of busy_s. */
     struct route_amount mix;
     /* jobs that ask for far more than they use, the largest ratio of asked to used first */
     struct route_oversized oversized[ROUTE_ADVICE_OVERSIZED];

@@ -197,7 +197,7 @@ void route_learn_make_folds(const struct route_learn *l, const struct route_fold
 {
     for (size_t i = 0; i < l->jobs_len; i++) {
         if (route_is_step(str_of(l->jobs[i]->name))) {
-            continue; /* the budget for folds is the jobs' */
+            continue; /* steps are not folded: the table's room for folds is kept for jobs */
         }
         for (size_t k = 0; k < l->jobs[i]->len; k++) {
             fold_profile(l, args, l->jobs[i]->profiles[k], out);

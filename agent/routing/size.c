@@ -168,7 +168,8 @@ void route_size_decide(const struct route_totals *known, const struct route_size
         need = memory_learned(known, ask, first, &s);
         cpu_learned(known, &s);
         s.needs_disk = known->files_killed || known->disk_need_bytes > 0;
-        /* A run's disk is only sampled, and ext4 counts as full 2 MiB early. */
+        /* Half more than the need, because the samples may have missed a run's peak. The further
+         * MiB are for ext4, which may refuse a write when 2 MiB are still free. */
         s.disk_bytes =
             ((uint64_t)(known->disk_need_bytes * 1.5) / NEEDS_DISK_MIN + 3) * NEEDS_DISK_MIN;
     }

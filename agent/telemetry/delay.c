@@ -26,11 +26,6 @@ static uint64_t lesser(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
-static uint64_t since(uint64_t before, uint64_t now)
-{
-    return now > before ? now - before : 0;
-}
-
 static double within(double v, double least, double most)
 {
     return v < least ? least : v > most ? most : v;
@@ -61,8 +56,8 @@ void telemetry_delay_init(struct telemetry_delay *d, const struct telemetry_read
 static bool add_interval(struct telemetry_delay *d, const struct telemetry_reading *now,
                          uint64_t elapsed, bool edge)
 {
-    const uint64_t cpu = since(d->cpu_us, now->cpu_total_us);
-    const uint64_t some = lesser(since(d->some_us, now->psi_cpu_us), elapsed);
+    const uint64_t cpu = telemetry_since(d->cpu_us, now->cpu_total_us);
+    const uint64_t some = lesser(telemetry_since(d->some_us, now->psi_cpu_us), elapsed);
     const bool has_full = (d->has & TELEMETRY_HAS_PSI_CPU_FULL) != 0;
     uint64_t full = has_full ? lesser((uint32_t)(now->psi_cpu_full_us - d->full_us), some) : some;
     const uint64_t own = some - full; /* time that threads waited for other threads of this run */
@@ -74,7 +69,7 @@ static bool add_interval(struct telemetry_delay *d, const struct telemetry_readi
      * in the elapsed time. Cap the wait, so that it is not mistaken for threads that ran in
      * parallel. */
     if (edge) {
-        full = lesser(full, since(cpu, elapsed));
+        full = lesser(full, telemetry_since(cpu, elapsed));
     }
     const bool delayed = full > elapsed / 50;
     if (delayed && (double)full * spread + (double)cpu >= (double)elapsed) {
@@ -102,11 +97,11 @@ static double compute_demand(const struct telemetry_demand_sums *s)
 static void add_demand(struct telemetry_delay *d, const struct telemetry_reading *now,
                        uint64_t elapsed, double crowding)
 {
-    const uint64_t cpu = since(d->cpu_us, now->cpu_total_us);
+    const uint64_t cpu = telemetry_since(d->cpu_us, now->cpu_total_us);
     const uint64_t by_load = (uint64_t)within((double)cpu * (crowding - 1), 0,
                                               (double)elapsed * (1 - 1 / within(crowding, 1, 1e6)));
     const uint64_t wait = (d->has & PRESSURE) == PRESSURE
-                              ? lesser(since(d->some_us, now->psi_cpu_us), elapsed)
+                              ? lesser(telemetry_since(d->some_us, now->psi_cpu_us), elapsed)
                               : by_load;
     struct telemetry_demand_sums *sums[] = { &d->demand.all, &d->demand.recent };
 
@@ -127,7 +122,7 @@ static void add_demand(struct telemetry_delay *d, const struct telemetry_reading
 static void add(struct telemetry_delay *d, const struct telemetry_reading *now, uint64_t at_us,
                 uint32_t held_milli, bool last)
 {
-    const uint64_t elapsed = since(d->at_us, at_us);
+    const uint64_t elapsed = telemetry_since(d->at_us, at_us);
     const double crowding = held_milli / 1000.0 / cpus_of(d);
 
     d->has &= now->has;

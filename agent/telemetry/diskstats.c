@@ -1,6 +1,8 @@
 /* Parses /proc/diskstats (diskstats.h). */
 #include "agent/telemetry/diskstats.h"
 
+#include "agent/telemetry/telemetry.h"
+
 enum { MAJOR, MINOR, READS = 3, SECTORS_READ = 5, WRITES = 7, SECTORS_WRITTEN = 9, BUSY_MS = 12 };
 enum { SECTOR_BYTES = 512 };
 
@@ -24,11 +26,6 @@ static struct diskstats_device parse_line(struct str line)
     };
 }
 
-static uint64_t since(uint64_t before, uint64_t now)
-{
-    return now > before ? now - before : 0;
-}
-
 void telemetry_diskstats_add(struct diskstats *s, struct str text)
 {
     struct str line;
@@ -39,11 +36,12 @@ void telemetry_diskstats_add(struct diskstats *s, struct str text)
         /* A device that has come or gone moves the lines after it, which then miss one reading. */
         if (now.number == before->number) {
             now.added = (struct diskstats_work){
-                .bytes = since(before->total.bytes, now.total.bytes),
-                .operations = since(before->total.operations, now.total.operations),
-                .busy_ms = since(before->total.busy_ms, now.total.busy_ms),
-                .written_bytes = since(before->total.written_bytes, now.total.written_bytes),
-                .writes = since(before->total.writes, now.total.writes),
+                .bytes = telemetry_since(before->total.bytes, now.total.bytes),
+                .operations = telemetry_since(before->total.operations, now.total.operations),
+                .busy_ms = telemetry_since(before->total.busy_ms, now.total.busy_ms),
+                .written_bytes =
+                    telemetry_since(before->total.written_bytes, now.total.written_bytes),
+                .writes = telemetry_since(before->total.writes, now.total.writes),
             };
         }
         s->devices[s->len] = now;

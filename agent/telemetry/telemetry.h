@@ -222,6 +222,11 @@ void telemetry_perf_close(struct telemetry_perf *p);
 /* Stores the counters in r. A counter that was multiplexed is scaled up to the whole time. */
 void telemetry_perf_read(const struct telemetry_perf *p, struct telemetry_reading *r);
 
+/* Returns by how much a counter or a clock has grown; 0 if it has fallen. */
+static inline uint64_t telemetry_since(uint64_t before, uint64_t now)
+{
+    return now > before ? now - before : 0;
+}
 /* Computes now - base for every counter; a counter that fell counts as its new value. Gauges
  * (mem_*, pids, llc_bytes) are copied from now. ret->has holds the bits set in both readings. */
 void telemetry_delta(const struct telemetry_reading *base, const struct telemetry_reading *now,
