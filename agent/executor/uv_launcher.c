@@ -153,9 +153,13 @@ static struct str read_log_end(const struct attempt *a, const struct job_result 
 {
     const bool failed =
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
-    /* A program may also report a full disk, delete its files and exit with 0. */
-    const bool may_be_cut =
-        r->usage.memory_peak_bytes + r->usage.io_write_bytes > a->run.limits.disk_bytes / 2;
+    /* A program may also report a full disk, delete its files and exit with 0. A large disk is
+     * sampled often enough to show that; of a small one, only the run's memory may tell. */
+    const uint64_t size = a->run.limits.disk_bytes;
+    const uint64_t written = size >= SANDBOX_DISK_SAMPLED_BYTES
+                                 ? r->usage.counts[RUN_DISK_PEAK_BYTES]
+                                 : r->usage.memory_peak_bytes + r->usage.io_write_bytes;
+    const bool may_be_cut = written > size / 2;
 
     return (failed || (may_be_cut && r->reason == RUN_REASON_EXIT)) && str_of(r->detail).n == 0
                ? read_stream_end(a, a->node->dirs.runs, SANDBOX_STDERR, r->log_bytes, text)

@@ -592,6 +592,7 @@ int sandbox_cgroup_try(const struct settings *s, struct err *e);
  * server (sys_agent_filter.c). Needs no_new_privs. -Exxx: not confined. */
 int sandbox_agent_confine(struct err *e);
 
+enum { SANDBOX_DISK_SAMPLED_BYTES = 256 << 20 }; /* a smaller disk is sampled only each second */
 /* Is a sampled peak so near the disk's size that the disk may have been full between two samples?
  */
 static inline bool sandbox_is_nearly_full(uint64_t peak_bytes, uint64_t size_bytes)

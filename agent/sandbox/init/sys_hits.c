@@ -98,7 +98,7 @@ void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *
  * sampled again before the fastest writer could have filled it. */
 uint64_t sandbox_hits_sample_disk(struct sandbox_result *r)
 {
-    enum { BYTES_PER_US = 4000, PAUSE_MIN_US = 2000, PAUSE_MAX_US = 1000000, SMALL = 256 << 20 };
+    enum { BYTES_PER_US = 4000, PAUSE_MIN_US = 2000, PAUSE_MAX_US = 1000000 };
     struct statfs s;
 
     if (!read_root(r, &s)) {
@@ -106,7 +106,7 @@ uint64_t sandbox_hits_sample_disk(struct sandbox_result *r)
     }
     const uint64_t size = s.f_blocks * (uint64_t)s.f_bsize;
     const uint64_t pause_us = s.f_bfree * (uint64_t)s.f_bsize / BYTES_PER_US;
-    if (size < SMALL || pause_us > PAUSE_MAX_US ||
+    if (size < SANDBOX_DISK_SAMPLED_BYTES || pause_us > PAUSE_MAX_US ||
         sandbox_is_nearly_full(r->disk_peak_bytes, size)) {
         return PAUSE_MAX_US;
     }

@@ -125,3 +125,10 @@ def test_the_next_attempt_goes_to_the_node_with_a_disk_that_is_large_enough(imag
             assert (ended["state"], ended["attempt"], ended["node"]) == ("succeeded", attempts, "b")
         put_job(c["a"], "scratch", shell(FILL + "fill > /tmp/f", require=["node.name=a"]))
         assert run(c["a"], "scratch", 1)["state"] == "succeeded"  # what was learned refuses nothing
+
+
+def test_a_large_program_that_only_mentions_a_full_disk_succeeds(node_with_image):
+    node = node_with_image(sandbox__disk_bytes="256MiB", node__disk="2GiB")
+    put_job(node, "report", shell("dd if=/dev/zero of=/dev/null bs=300M count=1; "
+                                  "echo 'db1: No space left on device' >&2", retries={"max": 0}))
+    assert summarize(run(node, "report", 0)) == ("succeeded", 1, 256)
