@@ -64,7 +64,7 @@ HOT := $(wildcard $(patsubst %,%.c, \
 		settings str* token loop/uv_scope sys/sys_sqlite) \
 	$(addprefix agent/,cluster/uv_awaited cluster/uv_cluster cluster/uv_fitness cluster/uv_reach \
 		cluster/uv_roster executor/capacity* executor/workers/decide jobs/replica jobs/run \
-		jobs/run_json jobs/queue/job_core_entry jobs/queue/job_core_recount runs/history \
+		jobs/run_json jobs/queue/job_core_entry jobs/queue/job_core_recount runs/reports/history \
 		runs/leases/uv_lease triggers/schedules/zone) \
 	$(addprefix agent/gossip/gossip_,core lzw members probe text user wire) \
 	$(addprefix agent/lease/lease_,book link recount ticket) \

@@ -103,7 +103,7 @@ enum node_ask {
     NODE_ASK_REPLICATE, /* keep copies of these (agent/cluster/peer_replica.h) */
     NODE_ASK_COPIES,    /* we have copies of these: what became of them? */
     NODE_ASK_WHERE,     /* who has this run? */
-    NODE_ASK_RESULTS,   /* what have the runs of this batch left? (agent/runs/uv_results.h) */
+    NODE_ASK_RESULTS,   /* what have the runs of this batch left? (runs/reports/uv_results.h) */
     NODE_ASK_ADOPT,     /* we are leaving: own these from now on */
     NODE_ASK_LACKING,   /* how many of your runs lack a replica now that we leave? */
     NODE_ASK_JOB_LOCK,  /* may we change this job's document now? */

@@ -9,8 +9,8 @@
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
-#include "agent/runs/quota.h"
-#include "agent/runs/uv_pools.h"
+#include "agent/runs/leases/quota.h"
+#include "agent/runs/pools/uv_pools.h"
 #include "common/base64.h"
 #include "common/mem.h"
 #include "common/seal.h"

@@ -10,7 +10,7 @@
 #include "agent/node/uv_node_internal.h"
 #include "agent/otlp/uv_otlp.h"
 #include "agent/routing/savings.h"
-#include "agent/runs/uv_pools.h"
+#include "agent/runs/pools/uv_pools.h"
 #include "common/insist.h"
 #include "common/loop/tls.h"
 #include "common/mem.h"

@@ -2,16 +2,16 @@
  */
 #include "agent/runs/uv_runs.h"
 #include "agent/jobs/job_retry.h"
-#include "agent/runs/uv_delete.h"
+#include "agent/runs/retention/uv_delete.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <unistd.h>
 
 #include "agent/cluster/uv_roster.h"
+#include "agent/runs/accepting/uv_firing.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_ownership.h"
-#include "agent/runs/uv_firing.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 

@@ -11,7 +11,7 @@
 #include "agent/cluster/uv_cluster.h"
 #include "agent/executor/uv_executor.h"
 #include "agent/executor/uv_learn.h"
-#include "agent/runs/core.h"
+#include "agent/runs/core/core.h"
 #include "agent/runs/uv_runs.h"
 #include "agent/supply/uv_supply.h"
 #include "common/map.h"

@@ -6,7 +6,7 @@
 #ifndef AGENT_TRIGGERS_UV_PLANNER_H
 #define AGENT_TRIGGERS_UV_PLANNER_H
 
-#include "agent/runs/uv_firing.h"
+#include "agent/runs/accepting/uv_firing.h"
 #include "agent/table/table.h"
 #include "agent/triggers/plan.h"
 

@@ -2,7 +2,7 @@
  * history rows. */
 #include "agent/api/api_request.h"
 #include "agent/jobs/run_filter.h"
-#include "agent/runs/history.h"
+#include "agent/runs/reports/history.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -2,7 +2,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "agent/runs/quota.h"
+#include "agent/runs/leases/quota.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

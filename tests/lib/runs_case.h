@@ -1,11 +1,11 @@
 /*
- * runs_case - the owner of runs (agent/runs/core.h) on a machine of its own, for unit tests: its
- * steps with the time set, and the short way to a run that asks for its place.
+ * runs_case - the owner of runs (agent/runs/core/core.h) on a machine of its own, for unit tests:
+ * its steps with the time set, and the short way to a run that asks for its place.
  */
 #ifndef TESTS_LIB_RUNS_CASE_H
 #define TESTS_LIB_RUNS_CASE_H
 
-#include "agent/runs/core.h"
+#include "agent/runs/core/core.h"
 
 enum { RUNS_CASE_HORIZON_MS = 300000 }; /* cluster.scale_horizon */
 

@@ -12,7 +12,7 @@
 #include "agent/jobs/queue/job_core_internal.h"
 #include "agent/routing/size.h"
 #include "agent/runs/batches/progress.h"
-#include "agent/runs/core.h"
+#include "agent/runs/core/core.h"
 #include "common/heap.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -393,7 +393,7 @@ struct sharing_group *sharing_world_submit_runs(struct sharing_world *w, struct 
     return g;
 }
 
-/* ---- offers and claims (runs/placement, runs/uv_remote.c) ---- */
+/* ---- offers and claims (runs/placement, runs/placement/uv_remote.c) ---- */
 
 static void describe_request(const struct task *t, struct str texts[CAPACITY_TEXTS_MAX],
                              struct route_request *ret)

@@ -8,7 +8,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "agent/runs/uv_delete.h"
+#include "agent/runs/retention/uv_delete.h"
 #include "agent/triggers/uv_pipelines.h"
 #include "agent/triggers/uv_triggers.h"
 #include "common/insist.h"

@@ -2,7 +2,7 @@
 #ifndef TESTS_UNIT_PAPER_DELETE_H
 #define TESTS_UNIT_PAPER_DELETE_H
 
-#include "agent/runs/uv_delete.h"
+#include "agent/runs/retention/uv_delete.h"
 
 void runs_delete(struct node *n, const struct caller *caller, struct ulid id, answer_text_fn *fn,
                  void *arg)

@@ -4,7 +4,7 @@
 
 #include "agent/node/problems/uv_list.h"
 #include "agent/node/problems/uv_notify.h"
-#include "agent/runs/uv_pools.h"
+#include "agent/runs/pools/uv_pools.h"
 
 void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,
                          struct buf *out)

@@ -1,5 +1,5 @@
 /* Idempotency keys whose owners or arbiters fail, on whole nodes (tests/lib/virtual_script.h). */
-#include "agent/runs/uv_claim.h"
+#include "agent/runs/keys/uv_claim.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"

@@ -1,7 +1,7 @@
 /* Deleted runs on whole nodes (tests/lib/virtual_script.h). */
 #include "agent/cluster/uv_fitness.h"
 #include "agent/runs/replicas/uv_replication.h"
-#include "agent/runs/uv_delete.h"
+#include "agent/runs/retention/uv_delete.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"

@@ -1,7 +1,7 @@
-/* Days of nodes as rows, and their sums (agent/runs/history.h). */
+/* Days of nodes as rows, and their sums (agent/runs/reports/history.h). */
 #include <errno.h>
 
-#include "agent/runs/history.h"
+#include "agent/runs/reports/history.h"
 #include "tests/lib/cases.h"
 
 enum { DAY = 20819, FIRST = DAY * HISTORY_QUARTERS }; /* 2027-01-01 */

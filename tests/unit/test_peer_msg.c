@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "agent/cluster/peer_msg.h"
-#include "agent/runs/core.h"
+#include "agent/runs/core/core.h"
 #include "common/base64.h"
 #include "common/insist.h"
 #include "common/mem.h"

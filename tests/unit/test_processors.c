@@ -3,7 +3,7 @@
 
 #include "agent/cluster/peer_msg.h"
 #include "agent/cluster/rows.h"
-#include "agent/runs/core.h"
+#include "agent/runs/core/core.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/runs_case.h"
 

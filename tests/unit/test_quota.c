@@ -2,7 +2,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/runs/quota.h"
+#include "agent/runs/leases/quota.h"
 #include "tests/lib/cases.h"
 
 #define MIB (UINT64_C(1) << 20)

@@ -3,7 +3,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/runs/core.h"
+#include "agent/runs/core/core.h"
 #include "common/insist.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/runs_case.h"

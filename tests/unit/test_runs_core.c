@@ -1,5 +1,5 @@
 /* The owner of runs on this machine: who holds its room, and for how long. */
-#include "agent/runs/core.h"
+#include "agent/runs/core/core.h"
 
 #include <errno.h>
 #include <string.h>

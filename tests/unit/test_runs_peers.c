@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #include "agent/executor/learn.h"
-#include "agent/runs/core.h"
+#include "agent/runs/core/core.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/rng.h"

@@ -1,6 +1,6 @@
 /* Deleting a run. */
 #include "agent/api/api_internal.h"
-#include "agent/runs/uv_delete.h"
+#include "agent/runs/retention/uv_delete.h"
 
 static void on_deleted(void *arg, const struct answer_error *error, struct str text)
 {

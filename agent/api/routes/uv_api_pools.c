@@ -1,6 +1,6 @@
 /* Pools and their orders. The pools' coordinator serves all requests but that for a maximum. */
 #include "agent/api/api_internal.h"
-#include "agent/runs/uv_pools.h"
+#include "agent/runs/pools/uv_pools.h"
 
 /* Returns true if the request was forwarded to the coordinator. */
 static bool forward_to_coordinator(struct api_call *c)

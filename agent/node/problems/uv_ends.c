@@ -11,7 +11,7 @@
 #include <stdio.h>
 
 #include "agent/node/uv_node_internal.h"
-#include "agent/runs/uv_delete.h"
+#include "agent/runs/retention/uv_delete.h"
 #include "agent/triggers/uv_rows.h"
 #include "common/sys/sys.h"
 

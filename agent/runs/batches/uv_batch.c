@@ -13,10 +13,10 @@
 
 #include "agent/base/uv_bodies.h"
 #include "agent/jobs/job_demand.h"
+#include "agent/runs/accepting/uv_firing.h"
+#include "agent/runs/accepting/uv_request.h"
 #include "agent/runs/batches/progress.h"
-#include "agent/runs/uv_firing.h"
-#include "agent/runs/uv_request.h"
-#include "agent/runs/uv_results.h"
+#include "agent/runs/reports/uv_results.h"
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"

@@ -12,7 +12,7 @@
 #include "agent/jobs/batch.h"
 #include "agent/jobs/job_fields.h"
 #include "agent/jobs/job_key.h"
-#include "agent/runs/uv_request.h"
+#include "agent/runs/accepting/uv_request.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"

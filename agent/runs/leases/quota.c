@@ -1,4 +1,4 @@
-#include "agent/runs/quota.h"
+#include "agent/runs/leases/quota.h"
 
 #include <errno.h>
 #include <inttypes.h>

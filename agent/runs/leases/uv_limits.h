@@ -7,13 +7,13 @@
  *   uv_overlap.c     a schedule's `overlap`
  *   uv_replaced.c    attempts that were given up while their node was unreachable
  *   uv_deadlock.c    limits that are full of runs which wait for their children
- *   ../uv_waits.c    explains what a run waits for
+ *   ../reports/uv_waits.c    explains what a run waits for
  */
 #ifndef AGENT_RUNS_LEASES_UV_LIMITS_H
 #define AGENT_RUNS_LEASES_UV_LIMITS_H
 
 #include "agent/lease/lease.h"
-#include "agent/runs/quota.h"
+#include "agent/runs/leases/quota.h"
 #include "agent/runs/uv_runs_internal.h"
 
 /* -- uv_limits.c -- */

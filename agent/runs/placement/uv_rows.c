@@ -1,6 +1,6 @@
 /* Feeds the peers' rows of the shared table to placement, and publishes this node's load row. */
 #include "agent/cluster/rows.h"
-#include "agent/runs/uv_pools.h"
+#include "agent/runs/pools/uv_pools.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"

@@ -5,7 +5,7 @@
 #include "agent/cluster/rows.h"
 #include "agent/routing/replace.h"
 #include "agent/runs/pools/orders.h"
-#include "agent/runs/uv_pools.h"
+#include "agent/runs/pools/uv_pools.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/rendezvous.h"
 #include "common/sys/sys.h"

@@ -8,7 +8,7 @@
  *   the owner changes:   a node that has stored a cancel keeps it when the new owner's record
  *                        arrives, and passes the cancel to that owner
  */
-#include "agent/runs/uv_request.h"
+#include "agent/runs/accepting/uv_request.h"
 
 enum { TICK_MS = 2, TICK_MAX_MS = 64, CONFIRM_MS = 1000, STORE_MS = 5000, RECORD_MAX = 64 * 1024 };
 

@@ -5,8 +5,8 @@
  *   a replica node lacks a queued run ─> read its key ─> a later run has that key ─> delete the run
  */
 #include "agent/jobs/uv_store_claims.h"
+#include "agent/runs/accepting/uv_firing.h"
 #include "agent/runs/replicas/uv_ownership.h"
-#include "agent/runs/uv_firing.h"
 #include "common/code_probe.h"
 
 struct check {

@@ -14,7 +14,7 @@
 #include <stdio.h>
 
 #include "agent/cluster/uv_roster.h"
-#include "agent/runs/uv_firing.h"
+#include "agent/runs/accepting/uv_firing.h"
 #include "agent/triggers/after/after.h"
 #include "agent/triggers/after/uv_after_payload.h"
 #include "agent/triggers/after/uv_entries.h"

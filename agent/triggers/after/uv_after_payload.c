@@ -15,7 +15,7 @@
 
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
-#include "agent/runs/uv_results.h"
+#include "agent/runs/reports/uv_results.h"
 #include "agent/triggers/after/input.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"

@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "agent/base/uv_tenants.h"
-#include "agent/runs/uv_firing.h"
+#include "agent/runs/accepting/uv_firing.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/rendezvous.h"
 #include "common/share.h"

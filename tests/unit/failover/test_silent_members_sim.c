@@ -3,7 +3,7 @@
 
 #include "agent/cluster/uv_ask.h"
 #include "agent/runs/replicas/uv_ownership.h"
-#include "agent/runs/uv_delete.h"
+#include "agent/runs/retention/uv_delete.h"
 #include "agent/runs/uv_runs.h"
 #include "agent/triggers/uv_pipelines.h"
 #include "tests/lib/scenario.h"

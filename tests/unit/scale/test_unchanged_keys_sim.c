@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "agent/jobs/uv_store_tombstones.h"
+#include "agent/runs/keys/uv_claim.h"
 #include "agent/runs/replicas/uv_replicas.h"
-#include "agent/runs/uv_claim.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
