@@ -72,7 +72,7 @@ HOT := $(wildcard $(patsubst %,%.c, \
 		routing score) \
 	$(addprefix agent/table/table_,incarnation push recount rows stream sync types wire write) \
 	agent/table/table agent/table/uv_table \
-	$(addprefix tests/,lib/calls lib/sharing_world_cpu lib/virtual_loop lib/virtual_recount sim/route_sim \
+	$(addprefix tests/,lib/calls lib/explorer lib/sharing_world_cpu lib/virtual_loop lib/virtual_recount sim/route_sim \
 		sim/route_sim_pools unit/test_http_server unit/test_image_fetch unit/test_job_sim)))
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))
 # These files parse no input, so libFuzzer's coverage counters would only slow them down.
