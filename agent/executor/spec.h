@@ -144,6 +144,7 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
 bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job_result *r,
                            char dst[ERR_TEXT_MAX]);
 bool spec_reports_no_space(struct str log_end);
+bool spec_reports_full_disk(struct str log_end); /* and names no device, such as /dev/shm */
 /* Names the full file system of a failed run that deleted its files before the sandbox's init saw
  * them. The run's log has to report the error, and the run has to have written enough. */
 void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,

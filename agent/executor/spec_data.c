@@ -201,6 +201,11 @@ bool spec_reports_no_space(struct str log_end)
     return str_contains(log_end, "o space left on device"); /* Go and Node.js write "no" */
 }
 
+bool spec_reports_full_disk(struct str log_end)
+{
+    return spec_reports_no_space(log_end) && !str_contains(log_end, "/dev/");
+}
+
 void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,
                            struct job_result *r)
 {

@@ -124,7 +124,7 @@ uint64_t executor_get_disk_max(const struct node *n)
     return n->settings.sandbox.disk_max != 0 ? n->settings.sandbox.disk_max : NEEDS_DISK_MAX;
 }
 
-static bool is_disk_unsaid(const struct attempt *a)
+bool attempt_is_disk_unsaid(const struct attempt *a)
 {
     return spec_disk_is_unsaid(a->doc != NULL ? &a->doc->job->limits : &a->run.limits,
                                &a->node->settings) ||
@@ -135,7 +135,7 @@ static bool is_disk_unsaid(const struct attempt *a)
  * requested disks, so a job under a disk quota never does. */
 static bool may_have_disk(const struct attempt *a)
 {
-    return is_disk_unsaid(a) && !executor_has_disk_quota(a->node, a->run.job);
+    return attempt_is_disk_unsaid(a) && !executor_has_disk_quota(a->node, a->run.job);
 }
 
 static bool is_install(const struct attempt *a)
@@ -255,34 +255,43 @@ static bool has_writable_mount(const struct attempt *a)
     return a->doc == NULL;
 }
 
-void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
-                      bool reports_no_space, struct job_result *r, char detail[ERR_TEXT_MAX])
+bool attempt_end_disk(const struct attempt *a, uint64_t shared_bytes, bool reports_no_space,
+                      struct job_result *r, char detail[ERR_TEXT_MAX])
 {
-    struct node *n = a->node;
-    AUTO_BUF struct buf resting = BUF_INIT(ERR_TEXT_MAX);
-    const struct str devices = str_of(capacity_devices_of(n->executor->capacity, a->run.id));
+    const struct node *n = a->node;
     struct inventory_counts stock;
-    bool changed = false;
 
     inventory_count(inventory_of(n), &stock);
     const bool may_learn =
         may_have_disk(a) && a->doc != NULL && a->doc->job->limits.disk_bytes <= stock.disk_bytes;
     const struct spec_data_end end = {
         .in_memory_max = n->settings.sandbox.disk_bytes,
-        .shared_bytes = s->usage.end.mem_shmem,
+        .shared_bytes = shared_bytes,
         .job_learns_disk = may_learn && learn_is_named(&a->run) &&
                            n->settings.routing.policy == SETTINGS_POLICY_LEARNED,
     };
     spec_data_explain(&a->run.limits, &end, r, detail);
     const bool is_cut =
-        is_disk_unsaid(a) &&
+        attempt_is_disk_unsaid(a) &&
         spec_fail_on_full_disk(&a->run, reports_no_space && !has_writable_mount(a), r, detail);
-    const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
-    const bool failed =
-        !good && !is_cut && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);
     r->disk_learned = a->run.limits.disk_learned || (r->files_killed && may_learn) ||
                       (is_cut && may_have_disk(a) && !is_install(a));
     r->disk_bytes = capacity_disk_of(&a->run.limits);
+    return is_cut;
+}
+
+void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
+                      bool reports_no_space, struct job_result *r, char detail[ERR_TEXT_MAX])
+{
+    struct node *n = a->node;
+    AUTO_BUF struct buf resting = BUF_INIT(ERR_TEXT_MAX);
+    const struct str devices = str_of(capacity_devices_of(n->executor->capacity, a->run.id));
+    const bool is_cut = attempt_end_disk(a, s->usage.end.mem_shmem, reports_no_space, r, detail);
+    const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
+    const bool failed =
+        !good && !is_cut && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);
+    bool changed = false;
+
     memcpy(r->usage.devices, a->run.usage.devices, sizeof r->usage.devices);
     if (devices.n != 0 && (good || failed) &&
         inventory_learn_devices(inventory_of(n), devices, a->run.job, failed, loop_now_ms(n->loop),

@@ -182,9 +182,9 @@ static bool has_reported_full_disk(const struct attempt *a, const struct sandbox
 {
     if (r->stderr_bytes == 0 && result->exit_code != 0) {
         return attempt_test_stream_end(a, a->node->dirs.runs, SANDBOX_STDOUT, r,
-                                       spec_reports_no_space);
+                                       spec_reports_full_disk);
     }
-    return spec_reports_no_space(log_end) && !str_contains(log_end, "/dev/");
+    return spec_reports_full_disk(log_end);
 }
 
 /* Builds the attempt's result from the launcher's report, and learns from it. */

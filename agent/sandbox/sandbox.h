@@ -279,6 +279,8 @@ struct sandbox_fullness {
     uint8_t hits; /* enum sandbox_hit: what is full now; processes were refused since its start */
     uint8_t percent[SANDBOX_FILLS];
     struct sandbox_cache_fill fullest_cache;
+    uint64_t disk_bytes, disk_files; /* in use now */
+    uint64_t disk_safe_us;           /* the fastest writer takes so long to fill the disk */
 };
 
 /* How a run found its caches; of several, the highest. Pinned: on disk. */
@@ -600,6 +602,21 @@ static inline bool sandbox_is_nearly_full(uint64_t peak_bytes, uint64_t size_byt
     const uint64_t most = 16 << 20;
 
     return peak_bytes + (size_bytes / 64 < most ? size_bytes / 64 : most) >= size_bytes;
+}
+
+/* A program may fill its disk, ignore a short write and delete the file, all within a second. So
+ * the disk is sampled again before the fastest writer could have filled it (safe_us), until
+ * the disk was seen nearly full. */
+static inline uint64_t sandbox_get_disk_pause_us(uint64_t safe_us, uint64_t peak_bytes,
+                                                 uint64_t size_bytes)
+{
+    enum { PAUSE_MIN_US = 2000, PAUSE_MAX_US = 1000000 };
+
+    if (size_bytes < SANDBOX_DISK_SAMPLED_BYTES || safe_us > PAUSE_MAX_US ||
+        sandbox_is_nearly_full(peak_bytes, size_bytes)) {
+        return PAUSE_MAX_US;
+    }
+    return safe_us > PAUSE_MIN_US ? safe_us : PAUSE_MIN_US;
 }
 
 #endif

@@ -46,7 +46,8 @@ enum sandbox_msg_type {
     SANDBOX_MSG_EGRESS_SET = 40, /* run, attempt, rc, text */
     SANDBOX_MSG_INVENTORY = 41,  /* fd: a sealed memory file with the inventory's JSON */
     /* run, attempt, number: a percentage for each SANDBOX_FILL_…, then enum sandbox_hit bits,
-     * then the mount and the percentage of the fullest cache */
+     * then the mount and the percentage of the fullest cache, then the disk's bytes, files and safe
+     * time */
     SANDBOX_MSG_FULLNESS = 48,
     SANDBOX_MSG_MEMORY_LEFT = 49, /* number: the bytes that other programs leave for sandboxes */
 };

@@ -164,6 +164,7 @@ void spec_worker_failure(const struct sandbox_result *r, const char *said,
                        lambda ? "ask for a payload" : goal);
     }
     f.fullest_cache = r->fullest_cache;
+    f.disk_peak_bytes = r->disk_peak_bytes;
     *ret = f;
 }
 

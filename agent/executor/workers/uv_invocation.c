@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "agent/executor/no_network.h"
 #include "agent/executor/spec.h"
@@ -69,7 +70,8 @@ static void on_room(void *arg)
 
 /* ---- joining and leaving a worker ---- */
 
-/* Brings w->share_us up to date. Call it before the worker's list of runs changes. */
+/* Brings w->share_us and the times of w->fill up to date. Call it before the worker's list of runs
+ * changes. */
 static void share_advance(struct executor_worker *w, uint64_t now)
 {
     size_t runs = 0;
@@ -78,6 +80,11 @@ static void share_advance(struct executor_worker *w, uint64_t now)
         runs++;
     }
     w->share_us += runs != 0 ? (now - w->shared_at_us) / runs : 0;
+    if (runs == 0 && w->fill.asked_us != 0) {
+        const uint64_t idle_us = now - MAX(w->shared_at_us, w->fill.asked_us);
+        w->fill.disk_safe_us += idle_us;
+        w->fill.sample_us += idle_us;
+    }
     w->shared_at_us = now;
 }
 
@@ -119,8 +126,15 @@ static void join(struct invocation *v, struct executor_worker *w, int64_t handed
     v->journal = journal_new(v->node, v->id, v->number, on_room, v);
     v->reported = (struct run_worker){ .id = w->facts.id, .number = w->rules.runs };
     v->memory_limit_bytes = w->limits.memory_bytes;
+    v->disk_bytes = capacity_disk_of(&w->limits);
+    v->is_disk_unsaid = attempt_is_disk_unsaid(a);
+    v->result.disk_peak_bytes = w->fill.disk_bytes;
+    v->result.disk_peak_files = w->fill.disk_files;
     v->output_truncate = a->run.limits.output_truncate;
     share_advance(w, sys_mono_us());
+    if (v->is_disk_unsaid && w->fill.asked_us == 0) {
+        executor_worker_sample_disk(w);
+    }
     v->share_us = w->share_us;
     LIST_EACH (pos, &w->runs) {
         v->reported.shared = LIST_ITEM(pos, struct invocation, link)->reported.shared = 1;
@@ -264,7 +278,7 @@ void invocation_answered(struct invocation *v, enum sandbox_reason reason, int e
     if (!v->stopped) { /* a timed-out or cancelled run keeps that outcome */
         set_outcome(v, reason, exit_code, detail);
         v->due_us = v->result.ended_mono_us + wait_us;
-        if (reason == SANDBOX_EXIT && exit_code != 0) {
+        if (reason == SANDBOX_EXIT) {
             invocation_ask_limits(v);
         }
         executor_workers_poke(v->node);
@@ -312,6 +326,20 @@ static bool has_error(const struct invocation *v, const struct sandbox_result *r
            test_stream_end(v, SANDBOX_STDERR, r, is_row, test);
 }
 
+/* The disk that counts is the worker's, which may differ from the one that the attempt asked for.
+ */
+static void judge_disk(const struct invocation *v, bool reports_no_space, struct job_result *result,
+                       char detail[ERR_TEXT_MAX])
+{
+    struct run_limits *l = &v->attempt->run.limits;
+
+    if (v->disk_bytes != 0 && attempt_is_disk_unsaid(v->attempt)) {
+        l->on_disk = l->disk_learned = true;
+        l->disk_bytes = v->disk_bytes;
+    }
+    (void)attempt_end_disk(v->attempt, v->end.mem_shmem, reports_no_space, result, detail);
+}
+
 static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
 {
     struct invocation *v = arg;
@@ -344,6 +372,8 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
                has_error(v, r, is_row, spec_ends_with_network_error)) {
         spec_explain_no_network(&result, detail);
     }
+    judge_disk(v, result.exit_code != 0 && has_error(v, r, is_row, spec_reports_full_disk), &result,
+               detail);
     attempt_explain_timeout(a, &result, detail);
     result.usage.cache_class = a->cache;
     result.usage.counts[RUN_THREADS] = a->threads;
@@ -463,7 +493,8 @@ void invocation_worker_ended(struct invocation *v, const struct sandbox_ended *s
     } else if (!answered) {
         set_outcome(v, r->reason, r->exit_code, r->text);
         v->result.signal = r->signal;
-        v->result.hits = r->hits;
+        v->result.hits |= r->hits;
+        v->result.disk_peak_bytes = MAX(v->result.disk_peak_bytes, r->disk_peak_bytes);
         v->result.fullest_cache = r->fullest_cache;
     } else if (v->due_after_limits_us != 0) {
         v->result.hits |= r->hits;
@@ -479,6 +510,7 @@ void invocation_fail(struct invocation *v, const struct executor_failure *f)
     journal_add(v->journal, SANDBOX_STDOUT, buf_str(&f->output));
     v->stage = INVOCATION_WRITING;
     v->memory_limit_bytes = v->attempt->run.limits.memory_bytes;
+    v->disk_bytes = f->disk_bytes;
     telemetry_meter_init(&v->attempt->meter, &v->end, 0, false);
     journal_end(v->journal, &f->result, v->reported, on_written);
 }

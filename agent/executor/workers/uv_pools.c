@@ -72,6 +72,20 @@ static struct executor_pool *pool_new(struct node *n, const struct digest *key, 
     return p;
 }
 
+/* A run that still waits may need the memory or the disk of `before`. */
+static void keep_larger_limits(struct run_limits *l, const struct run_limits *before)
+{
+    const struct run_limits disk = capacity_disk_of(before) > capacity_disk_of(l) ? *before : *l;
+
+    if (before->memory_bytes > l->memory_bytes ||
+        capacity_reserve_of(before) > capacity_reserve_of(l)) {
+        *l = *before;
+    }
+    l->disk_bytes = disk.disk_bytes;
+    l->on_disk = disk.on_disk;
+    l->disk_learned = disk.disk_learned;
+}
+
 struct executor_pool *executor_pool_of(struct node *n, const struct run *run, struct doc *doc,
                                        uint64_t secrets, struct str devices)
 {
@@ -86,11 +100,8 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     const char *tenant = base_tenant_of(n, str_of(run->job));
     p->rules.tenant = map_hash(0, 0, tenant, strlen(tenant));
     p->run = *run;
-    if (p->rules.waiting != 0 &&
-        (before.memory_bytes > run->limits.memory_bytes ||
-         capacity_reserve_of(&before) > capacity_reserve_of(&run->limits))) {
-        /* keep the larger limits: a run that still waits may need that much memory */
-        p->run.limits = before;
+    if (p->rules.waiting != 0) {
+        keep_larger_limits(&p->run.limits, &before);
     }
     p->secrets = secrets;
     p->scheduled = p->scheduled || run->trigger == RUN_TRIGGER_SCHEDULE;
@@ -183,13 +194,18 @@ bool attempt_clear_devices(struct attempt *a)
     return clear;
 }
 
-/* Retires the workers that are too small for a run that is being retried with more memory. */
+/* Retires the workers that are too small for a run that is being retried with more memory or disk,
+ * or whose job is known to need more disk. A learned disk has a margin, which a worker may lack. */
 static void retire_smaller(const struct executor_pool *p, const struct run *run)
 {
+    const uint64_t disk_bytes = capacity_disk_of(&run->limits) / 4 * (run->attempt > 1 ? 4 : 3);
+
     LIST_EACH (pos, &p->rules.workers) {
         struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, rules.link);
-        if (run->attempt > 1 && run->limits.memory_learned &&
-            capacity_reserve_of(&w->limits) <= capacity_reserve_of(&run->limits) / 2) {
+        const bool lacks_memory =
+            run->attempt > 1 && run->limits.memory_learned &&
+            capacity_reserve_of(&w->limits) <= capacity_reserve_of(&run->limits) / 2;
+        if (lacks_memory || capacity_disk_of(&w->limits) < disk_bytes) {
             worker_retire(&w->rules, WORKER_FULL);
         }
     }
@@ -237,10 +253,11 @@ void attempt_join_pool(struct attempt *a)
         return;
     }
     struct executor_pool *p = pool_for(a);
-    if (p->failure.result.reason == SANDBOX_OOM &&
-        capacity_reserve_of(&a->run.limits) > p->failure.memory_bytes) {
-        /* End the pool's pause: its last worker ran out of memory while starting, and this run has
-         * more. */
+    if ((p->failure.result.reason == SANDBOX_OOM &&
+         capacity_reserve_of(&a->run.limits) > p->failure.memory_bytes) ||
+        (a->run.limits.disk_learned && capacity_disk_of(&a->run.limits) > p->failure.disk_bytes)) {
+        /* End the pool's pause: its last worker may have failed to start for lack of memory or
+         * disk, and this run has more. */
         p->rules.paused_until_us = 0;
     }
     p->on_trial = false;
@@ -338,7 +355,7 @@ static void timer_set(struct executor_workers *all, uint64_t now)
 
     LIST_EACH (at, &all->live) {
         const struct executor_worker *w = LIST_ITEM(at, struct executor_worker, link);
-        next = earlier(next, w->probe_us);
+        next = earlier(earlier(next, w->probe_us), executor_worker_get_sample_us(w));
         LIST_EACH (pos, &w->runs) {
             next = earlier(next, LIST_ITEM(pos, struct invocation, link)->due_us);
         }
@@ -398,6 +415,10 @@ static void worker_tick(struct executor_worker *w, uint64_t now, bool flush)
     }
     if (w->probe_us != 0 && w->probe_us <= now) {
         dial_probe(w);
+    }
+    const uint64_t sample_us = executor_worker_get_sample_us(w);
+    if (sample_us != 0 && sample_us <= now) {
+        executor_worker_sample_disk(w);
     }
     LIST_EACH_SAFE (pos, &w->runs) {
         struct invocation *v = LIST_ITEM(pos, struct invocation, link);

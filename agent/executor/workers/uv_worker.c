@@ -546,6 +546,7 @@ static void failure_keep(struct executor_worker *w, const struct sandbox_result 
     buf_release(&f->log);
     *f = w->starting;
     f->memory_bytes = capacity_reserve_of(&w->limits);
+    f->disk_bytes = capacity_disk_of(&w->limits);
     spec_worker_failure(r, w->starting.result.text, worker_wishes(w), &f->result);
     w->starting.output = w->starting.log = BUF_INIT(0);
     telemetry_count(w->pool->node->metrics, TELEMETRY_WORKER_STARTS_TOTAL,

@@ -1,11 +1,21 @@
 /* A worker's limits other than memory: its disk, its files, /dev/shm, its caches and its processes.
  * Only the launcher can see into a sandbox, so it is asked after each failed run, and after each
  * run for which all counters were read (uv_worker_meter.c). A worker that has reached a limit, or
- * is about to, gets no more payloads. */
+ * is about to, gets no more payloads.
+ *
+ * A disk that nobody declared is also sampled during runs, and before a success counts. Short runs
+ * wait for neither, because they had no time to fill the disk. */
+#include <sys/param.h>
+
 #include "agent/executor/workers/uv_workers_internal.h"
 #include "common/sys/sys.h"
 
-enum { ANSWER_US = 1000 * 1000 }; /* how long a failed run waits for the launcher */
+enum {
+    ANSWER_US = 1000 * 1000, /* how long an answered run waits for the launcher */
+    /* The end of a longer run is sampled, for its record. A learned disk needs a closer peak. */
+    SAMPLED_RUN_US = 20 * 1000,
+    SAMPLED_LEARNED_RUN_US = 1000,
+};
 
 /* A cache that has been full since since_us counts as full. */
 static bool ask(struct executor_worker *w, uint64_t since_us)
@@ -15,11 +25,40 @@ static bool ask(struct executor_worker *w, uint64_t since_us)
                                                    w->limits.on_disk, since_us) == 0;
 
     w->fill.asked += asked;
+    w->fill.is_sample = false;
+    w->fill.asked_us = sys_mono_us();
+    w->fill.sample_us = w->fill.asked_us + ANSWER_US; /* until the answer says more */
     return asked;
+}
+
+uint64_t executor_worker_get_sample_us(const struct executor_worker *w)
+{
+    const struct invocation *v = invocation_of(w);
+
+    return v != NULL && v->is_disk_unsaid ? w->fill.sample_us : 0;
+}
+
+void executor_worker_sample_disk(struct executor_worker *w)
+{
+    (void)ask(w, UINT64_MAX);
+    w->fill.is_sample = true;
+}
+
+static bool needs_disk_sample(const struct invocation *v)
+{
+    const struct executor_worker *w = v->worker;
+    const uint64_t now = v->result.ended_mono_us;
+    const uint64_t long_us = w->limits.disk_learned ? SAMPLED_LEARNED_RUN_US : SAMPLED_RUN_US;
+
+    return v->is_disk_unsaid &&
+           (now >= w->fill.disk_safe_us || now - v->result.started_mono_us >= long_us);
 }
 
 void invocation_ask_limits(struct invocation *v)
 {
+    if (v->result.exit_code == 0 && !needs_disk_sample(v)) {
+        return;
+    }
     if (ask(v->worker, v->result.started_mono_us)) {
         v->due_after_limits_us = v->due_us;
         v->due_us = sys_mono_us() + ANSWER_US;
@@ -42,6 +81,36 @@ void executor_worker_check_limits(struct executor_worker *w, const struct teleme
     }
 }
 
+static void note_disk(struct executor_worker *w, const struct sandbox_fullness *f)
+{
+    struct executor_worker_fill *fill = &w->fill;
+
+    fill->disk_bytes = f->disk_bytes;
+    fill->disk_files = f->disk_files;
+    fill->disk_safe_us = fill->asked_us + f->disk_safe_us;
+    fill->sample_us = fill->asked_us + sandbox_get_disk_pause_us(f->disk_safe_us, f->disk_bytes,
+                                                                 w->limits.disk_bytes);
+    LIST_EACH (pos, &w->runs) {
+        struct invocation *v = LIST_ITEM(pos, struct invocation, link);
+        v->result.disk_peak_bytes = MAX(v->result.disk_peak_bytes, f->disk_bytes);
+        v->result.disk_peak_files = MAX(v->result.disk_peak_files, f->disk_files);
+        if (v->is_disk_unsaid) {
+            v->result.hits |= f->hits & (SANDBOX_HIT_DISK | SANDBOX_HIT_FILES);
+        }
+    }
+}
+
+static void explain_failure(struct invocation *v, const struct sandbox_fullness *f)
+{
+    v->result.hits |= f->hits;
+    if (f->fullest_cache.percent > v->result.fullest_cache.percent) {
+        v->result.fullest_cache = f->fullest_cache;
+    }
+    if (f->fullest_cache.percent >= SANDBOX_CACHE_FULL_PERCENT) {
+        worker_retire(&v->worker->rules, WORKER_FULL); /* the end of this run removes the cache */
+    }
+}
+
 void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sandbox_fullness *f)
 {
     struct executor_worker *w = executor_worker_find(n, id);
@@ -50,11 +119,15 @@ void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sa
     if (w == NULL) {
         return;
     }
-    for (size_t i = 0; i < SANDBOX_FILLS; i++) {
-        full = full || (w->fill.known && worker_is_filling(w->fill.percent[i], f->percent[i]));
-        w->fill.percent[i] = f->percent[i];
+    note_disk(w, f);
+    /* The files of a run in progress may be temporary, and say nothing about the next run. */
+    if (!w->fill.is_sample) {
+        for (size_t i = 0; i < SANDBOX_FILLS; i++) {
+            full = full || (w->fill.known && worker_is_filling(w->fill.percent[i], f->percent[i]));
+            w->fill.percent[i] = f->percent[i];
+        }
+        w->fill.known = true;
     }
-    w->fill.known = true;
     w->fill.asked -= w->fill.asked != 0;
     if (full) {
         worker_retire(&w->rules, WORKER_FULL);
@@ -64,15 +137,11 @@ void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sa
         if (v->due_after_limits_us == 0) {
             continue;
         }
-        v->result.hits |= f->hits;
-        if (f->fullest_cache.percent > v->result.fullest_cache.percent) {
-            v->result.fullest_cache = f->fullest_cache;
+        if (v->result.exit_code != 0) {
+            explain_failure(v, f);
         }
-        if (f->fullest_cache.percent >= SANDBOX_CACHE_FULL_PERCENT) {
-            worker_retire(&w->rules, WORKER_FULL); /* the end of this run removes the cache */
-        }
-        /* A failed run waits until the launcher has answered all our requests, because an earlier
-         * answer may predate the failure. With concurrent runs there may always be a request
+        /* A run waits until the launcher has answered all our requests, because an earlier
+         * answer may predate its end. With concurrent runs there may always be a request
          * outstanding, so any answer will do. */
         if (w->fill.asked == 0 || v->reported.shared) {
             v->due_us = v->due_after_limits_us;

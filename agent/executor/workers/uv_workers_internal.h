@@ -17,9 +17,9 @@ enum { INVOCATION_ERROR_MAX = 1024 * 1024 }; /* bytes of a posted error that are
 /* Why a pool's last worker did not become ready. The runs that waited for it get this result. */
 struct executor_failure {
     struct sandbox_result result;
-    uint64_t memory_bytes; /* the worker's reservation */
-    struct buf output;     /* what the worker posted to init/error */
-    struct buf log;        /* the end of the worker's log */
+    uint64_t memory_bytes, disk_bytes; /* the worker's reservations */
+    struct buf output;                 /* what the worker posted to init/error */
+    struct buf log;                    /* the end of the worker's log */
 };
 
 struct executor_pool {
@@ -67,6 +67,12 @@ struct executor_worker_fill {
     bool known, pids_known; /* percent and pids_percent hold an earlier reading */
     uint8_t percent[SANDBOX_FILLS];
     uint8_t pids_percent;
+    uint64_t disk_bytes, disk_files; /* at the last reading */
+    uint64_t asked_us;               /* the last request */
+    bool is_sample;                  /* that request was made in the middle of a run */
+    /* When its runs can have filled the disk at the earliest, and when the disk is sampled next.
+     * Both move on while the worker is idle. */
+    uint64_t disk_safe_us, sample_us;
 };
 
 struct lambda_extensions;
@@ -152,7 +158,8 @@ struct invocation {
     bool is_only;         /* the worker takes only this one run (max_runs is 1) */
     bool reads_whole;     /* all counters were read when the worker got it */
     bool output_truncate; /* copied from the run's limits */
-    /* Not 0 while a failed run waits for the launcher to report which limits its worker has
+    bool is_disk_unsaid;  /* nobody has declared its disk, so filling it is no success */
+    /* Not 0 while an answered run waits for the launcher to report which limits its worker has
      * reached. due_us is then set to this value. */
     uint64_t due_after_limits_us;
     uint64_t due_us;   /* its timeout, or the end of its cleanup time; 0: none */
@@ -163,6 +170,7 @@ struct invocation {
     struct telemetry_reading end;
     struct run_worker reported; /* the worker's data for the run's record */
     uint64_t memory_lesson_bytes, memory_limit_bytes;
+    uint64_t disk_bytes;     /* capacity_disk_of() its worker */
     struct http_req *answer; /* Lambda: the worker's POST that carries its response */
     bool is_error;           /* Lambda: the response is an error, whose start is in `error` */
     struct buf error;
@@ -285,9 +293,12 @@ void executor_worker_measure_end(struct executor_worker *w, bool whole, uint64_t
 
 /* -- uv_worker_limits.c -- */
 
-/* Makes a failed run wait briefly while the launcher checks whether its worker has reached a
- * limit. */
+/* Makes an answered run wait briefly while the launcher checks whether its worker has reached a
+ * limit, if the run has failed or may have filled its disk. */
 void invocation_ask_limits(struct invocation *v);
+/* Returns when the worker's disk has to be sampled, or 0. */
+uint64_t executor_worker_get_sample_us(const struct executor_worker *w);
+void executor_worker_sample_disk(struct executor_worker *w);
 /* Checks at the end of a run whether the worker is near a limit. r is a reading of all its
  * counters. */
 void executor_worker_check_limits(struct executor_worker *w, const struct telemetry_reading *r);

@@ -258,6 +258,9 @@ static void report_fullness(struct sandbox_client *c, const struct sandbox_msg *
         .hits = (uint8_t)m->number[SANDBOX_FILLS],
         .fullest_cache = { (uint8_t)m->number[SANDBOX_FILLS + 1],
                            (uint8_t)m->number[SANDBOX_FILLS + 2] },
+        .disk_bytes = m->number[SANDBOX_FILLS + 3],
+        .disk_files = m->number[SANDBOX_FILLS + 4],
+        .disk_safe_us = m->number[SANDBOX_FILLS + 5],
     };
     for (size_t i = 0; i < SANDBOX_FILLS; i++) {
         f.percent[i] = (uint8_t)m->number[i];

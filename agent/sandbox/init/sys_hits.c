@@ -9,6 +9,7 @@
 #include <fcntl.h>
 #include <linux/magic.h>
 #include <stdio.h>
+#include <sys/param.h>
 #include <sys/vfs.h>
 #include <unistd.h>
 
@@ -94,23 +95,21 @@ void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *
     }
 }
 
-/* A program may fill its disk, ignore a short write and exit, all within a second. So the disk is
- * sampled again before the fastest writer could have filled it. */
+static uint64_t compute_safe_us(const struct statfs *s)
+{
+    enum { BYTES_PER_US = 4000, US_PER_FILE = 2 };
+    const uint64_t by_bytes = s->f_bfree * (uint64_t)s->f_bsize / BYTES_PER_US;
+
+    return s->f_files != 0 ? MIN(by_bytes, s->f_ffree * US_PER_FILE) : by_bytes;
+}
+
 uint64_t sandbox_hits_sample_disk(struct sandbox_result *r)
 {
-    enum { BYTES_PER_US = 4000, PAUSE_MIN_US = 2000, PAUSE_MAX_US = 1000000 };
-    struct statfs s;
+    struct statfs s = {};
 
-    if (!read_root(r, &s)) {
-        return PAUSE_MAX_US;
-    }
-    const uint64_t size = s.f_blocks * (uint64_t)s.f_bsize;
-    const uint64_t pause_us = s.f_bfree * (uint64_t)s.f_bsize / BYTES_PER_US;
-    if (size < SANDBOX_DISK_SAMPLED_BYTES || pause_us > PAUSE_MAX_US ||
-        sandbox_is_nearly_full(r->disk_peak_bytes, size)) {
-        return PAUSE_MAX_US;
-    }
-    return pause_us > PAUSE_MIN_US ? pause_us : PAUSE_MIN_US;
+    (void)read_root(r, &s);
+    return sandbox_get_disk_pause_us(compute_safe_us(&s), r->disk_peak_bytes,
+                                     s.f_blocks * (uint64_t)s.f_bsize);
 }
 
 /* The agent process reads a worker's log, and may empty the pipe before a poll() sees the data. */
@@ -184,6 +183,9 @@ void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct str caches
     if (on_disk && is_ext4_full(&s)) {
         ret->hits |= SANDBOX_HIT_DISK;
     }
+    ret->disk_bytes = (s.f_blocks - s.f_bfree) * (uint64_t)s.f_bsize;
+    ret->disk_files = s.f_files - s.f_ffree;
+    ret->disk_safe_us = compute_safe_us(&s);
     ret->percent[SANDBOX_FILL_FILES] = percent_used(s.f_files, s.f_ffree);
     note_caches_below(root, caches, &ret->fullest_cache);
     AUTO_FD int shm = sys_open_beneath(root, "dev/shm", O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);

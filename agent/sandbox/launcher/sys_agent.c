@@ -572,7 +572,7 @@ static void on_ask_fullness(struct launcher *l, const struct sandbox_msg *m)
     struct sandbox_msg answer = { .type = SANDBOX_MSG_FULLNESS,
                                   .run = m->run,
                                   .attempt = m->attempt };
-    struct sandbox_fullness f = { 0 };
+    struct sandbox_fullness f = { .disk_safe_us = UINT32_MAX };
     if (s != NULL && s->init.fd >= 0 && s->door >= 0) {
         char text[RUNDIR_CACHES_MAX];
         const struct str caches = sandbox_rundir_read_caches(s->run_dir, text);
@@ -586,6 +586,9 @@ static void on_ask_fullness(struct launcher *l, const struct sandbox_msg *m)
     answer.number[SANDBOX_FILLS] = f.hits;
     answer.number[SANDBOX_FILLS + 1] = f.fullest_cache.mount;
     answer.number[SANDBOX_FILLS + 2] = f.fullest_cache.percent;
+    answer.number[SANDBOX_FILLS + 3] = f.disk_bytes;
+    answer.number[SANDBOX_FILLS + 4] = f.disk_files;
+    answer.number[SANDBOX_FILLS + 5] = f.disk_safe_us;
     sandbox_agent_send(l, &answer, NULL, 0);
 }
 

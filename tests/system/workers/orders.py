@@ -13,6 +13,7 @@
     fill, files      it leaves so many MiB in the folder `into` (/tmp), or so many empty files
     threads          it leaves so many threads; these three fail as `throw` does at a limit
     exit_when_full   at such a limit it exits instead
+    careless         at such a limit it goes on without a word
     tidy             at such a limit it logs, removes its file, and fails ("throw") or goes on
     deaf             it ignores SIGTERM from now on
 
@@ -62,6 +63,8 @@ def use_up(orders):
     except (OSError, RuntimeError) as e:
         if orders.get("exit_when_full"):
             os._exit(1)
+        if orders.get("careless"):
+            return
         if orders.get("tidy"):
             print("cannot write", file=sys.stderr, flush=True)
             time.sleep(0.5)  # for the sandbox's init on a busy machine

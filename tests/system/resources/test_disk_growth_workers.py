@@ -1,0 +1,69 @@
+"""A worker's disk that nobody declared grows as a run's own disk does."""
+import pytest
+
+import faults
+from data_jobs import needs_loop
+from worker_jobs import SLOTS, Job, Run, restart
+
+pytestmark = [needs_loop, pytest.mark.timeout(180)]
+MIB = 1 << 20
+
+
+@pytest.fixture
+def node(make_node):
+    return make_node(node__slots=SLOTS, sandbox__disk_bytes="8MiB", node__disk="2GiB")
+
+
+def summarize(run):
+    return run["state"], run["attempt"], run["limits"]["disk_bytes"] // MIB
+
+
+@pytest.mark.parametrize("kind", ["python", "http"])
+@pytest.mark.parametrize("orders", [{}, {"careless": True}], ids=["fails", "goes-on"])
+def test_a_run_that_fills_the_disk_gets_a_worker_with_more(node, kind, orders):
+    j = Job(node, kind, memory="512MiB")
+    assert summarize(j.call()) == ("succeeded", 1, 8)
+    first = j.call(fill=40, **orders)
+    assert summarize(first) == ("succeeded", 3, 128)
+    assert first["resources"]["disk_peak_bytes"] >= 40 * MIB
+    assert j.call().worker == first.worker
+    node.cli("workers", "stop", first.worker)
+    assert summarize(j.call(fill=40, **orders))[:2] == ("succeeded", 1)
+
+
+def test_a_disk_that_is_full_only_for_a_moment_is_seen(make_node):
+    node = make_node(sandbox__disk_bytes="256MiB", node__disk="2GiB")
+    j = Job(node, memory="1GiB")
+    j.call()
+    assert summarize(j.call(fill=260, tidy="go on")) == ("succeeded", 2, 1024)
+
+
+@pytest.mark.parametrize("worker", [None, {"max_runs": 1}])
+def test_a_run_without_retries_fails_instead_of_succeeding_on_a_cut_file(node, worker):
+    run = Job(node, worker=worker, retries={"max": 0}).call(fill=10, careless=True)
+    assert (run["state"], run["reason"]) == ("failed", "quota")
+
+
+def test_a_declared_disk_is_a_limit_that_a_handler_may_reach(node):
+    assert summarize(Job(node, disk="8MiB").call(fill=10, careless=True)) == ("succeeded", 1, 8)
+
+
+def test_a_worker_that_fills_the_disk_while_it_starts_gets_more(node):
+    assert summarize(Job(node, init={"fill": 20}).call()) == ("succeeded", 2, 32)
+
+
+def test_small_runs_beside_a_large_one_do_not_shrink_its_worker(node):
+    j = Job(node, memory="256MiB")
+    ids = [j.start(fill=40 if n == 3 else 0, sleep=0.05, careless=True) for n in range(40)]
+    runs = [Run(node, node.wait_run(each, 60)) for each in ids]
+    assert {run["state"] for run in runs} == {"succeeded"}
+    assert runs[3]["resources"]["disk_peak_bytes"] >= 40 * MIB
+
+
+def test_a_grown_worker_is_still_watched_after_a_restart(node):
+    j = Job(node, memory="512MiB")
+    worker = j.call(fill=10).worker
+    restart(node, faults.kill_agent)
+    assert j.call().worker == worker
+    large = j.call(fill=60, careless=True)
+    assert large["state"] == "succeeded" and large["resources"]["disk_peak_bytes"] >= 60 * MIB
