@@ -1,6 +1,8 @@
 """What a node keeps for a job from run to run: when a cache is found, when it goes, and that runs
 prefer the node that has it."""
+import fcntl
 import os
+import subprocess
 import time
 
 import pytest
@@ -127,3 +129,18 @@ def test_runs_prefer_the_node_whose_cache_saves_time(own_cluster):  # noqa: F811
     c.settled(c["alpha"], "cache.j")
     runs = [finish(c["alpha"], faults.trigger(c["alpha"], "j")) for _ in range(4)]
     assert [(r["said"], r["caches"]) for r in runs] == [("beta\n", "found")] * 4
+
+
+def test_a_run_does_not_wait_for_a_cache_that_is_deleted_meanwhile(node_with_image):
+    node = node_with_image()
+    count(node, "other")
+    path = node.data / "disks" / "j+kept"
+    with open(path, "wb") as held:
+        held.truncate((node.data / "disks" / "other+kept").stat().st_size)
+        fcntl.flock(held, fcntl.LOCK_EX)  # as its loop device does
+        run = start(node, COUNT, "j", mounts=cache())
+        wait_until("the run waits for the cache", lambda: subprocess.run(
+            ["flock", "--nonblock", path.parent, "true"], check=False).returncode)
+        time.sleep(0.1)
+        path.rename(path.with_name(".gone-1"))  # as the launcher deletes a cache
+        assert finish(node, run)["caches"] == "made"

@@ -364,6 +364,9 @@ static int cache_mount(int dir, const char *name, uint8_t tenant_len, struct err
             return rc == -EINVAL || rc == -EUCLEAN || rc == -EBADMSG ? -ESTALE : rc;
         }
         rc = sandbox_disk_mount_again(file, name, e);
+        if (rc == -ENXIO && faccessat(dir, name, F_OK, 0) < 0) {
+            return -ENOENT; /* sandbox_cache_forget() has renamed it, and takes no lock */
+        }
         if (rc == -ENXIO) {
             (void)nanosleep(&pause, NULL);
         }
