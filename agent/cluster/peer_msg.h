@@ -161,7 +161,8 @@ struct peer_about {
     /* Before an adoption: the run starts only once, and the replica knows of no start. A record of
      * the preceding epoch counts as known if this or a later attempt may have begun. */
     bool is_unstarted;
-    /* In a response: the node got this run from a client and refused it, so it must not start. */
+    /* In a response: the node got this run from a client and refused it, so it must not start.
+     * In POST /v1/peer/where: the owner has just said that it lacks the run. */
     bool is_refused;
 };
 void peer_write_attempt_list(struct buf *out, const struct peer_about *v, size_t n);

@@ -26,6 +26,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "agent/jobs/claim.h"
 #include "agent/jobs/jobs.h"
 #include "agent/jobs/replica.h"
 #include "agent/jobs/run.h"
@@ -268,25 +269,6 @@ int job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
 
 /* -- cluster-wide claims of idempotency keys -- */
 
-enum job_claim_how {
-    JOB_CLAIM_ASK,  /* claim the key for `run` if it is free or held by `instead_of` */
-    JOB_CLAIM_SET,  /* claim the key for `run`, whichever run held it */
-    JOB_CLAIM_LOOK, /* only look the key up */
-    JOB_CLAIM_DROP, /* release the claim of `run` */
-};
-struct job_claim {
-    enum job_claim_how how;
-    struct ulid run;
-    struct ulid instead_of; /* a run whose claim may be replaced; zero: none */
-    uint8_t hash[32];       /* the hash of the request */
-    int64_t at_us;
-    /* The remaining members are results. */
-    bool granted;
-    bool is_known; /* the key was claimed before; the next three members describe that claim */
-    struct ulid known;
-    uint8_t known_hash[32];
-    int64_t known_us;
-};
 typedef void job_store_claim_fn(void *arg, int status, const struct job_claim *claim);
 int job_store_claim(struct job_store *s, struct scope *scope, struct str key,
                     const struct job_claim *claim, job_store_claim_fn *fn, void *arg);

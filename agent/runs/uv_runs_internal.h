@@ -320,20 +320,23 @@ bool runs_is_stored_run_held(const struct node *n, struct ulid id);
 
 /* -- uv_claim.c -- */
 /* The result of claiming a key:
- *   ANSWER_OK, run NULL   the key is claimed for the new run
+ *   ANSWER_OK, run NULL   only for a look-up: the key has no run
  *   ANSWER_OK and a run   an equal request has already created that run
  *   ANSWER_KEY_REUSED     a different request has used the key
  *   ANSWER_KEY_IN_FLIGHT  the key is claimed for a run that cannot be found yet
  *   ANSWER_STARTING       no arbiter could be reached */
 typedef void runs_claim_fn(void *arg, enum answer_code code, const struct run *run);
-/* Claims an idempotency or event key for `run` in the whole cluster. Returns false, and does not
- * call fn, if this node is alone: then its own store knows all keys. */
+/* The caller has to create the key's run. `id` differs from the one that it asked for if an earlier
+ * request has claimed the key, and its run is nowhere to be found. */
+typedef void runs_claim_won_fn(void *arg, struct ulid id, int64_t claimed_us);
+/* Claims an idempotency or event key for `run` in the whole cluster. Returns false, and calls
+ * neither function, if this node is alone: then its own store knows all keys. */
 bool runs_claim_key(struct node *n, struct scope *scope, struct str key, const struct run *run,
-                    runs_claim_fn *fn, void *arg);
-void runs_claim_drop(struct node *n, struct str key, struct ulid run);
+                    runs_claim_won_fn *won, runs_claim_fn *fn, void *arg);
+void runs_claim_drop(struct node *n, struct str key, struct ulid run, int64_t claimed_us);
 
 /* -- uv_claim_move.c -- */
-/* Is this node asking the arbiters for a key for that run? */
+/* Does a request here hold a key for that run, or ask the arbiters for one? */
 bool runs_claim_is_pending(const struct node *n, struct ulid run);
 void runs_claims_init(struct node *n);
 void runs_rebalance_claims(struct node *n);

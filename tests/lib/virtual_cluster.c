@@ -17,6 +17,8 @@
 #include "common/sys/sys.h"
 #include "tests/lib/virtual_split.h"
 
+uint8_t virtual_announced_level = PROTOCOL_CURRENT;
+
 enum {
     START_MAX_US = 1000000, /* a start blocks the loop: what the launcher says meanwhile waits */
     DRAIN_MS = 2000,
@@ -121,7 +123,7 @@ static void start_gossip(struct virtual_host *h)
                                         .data_dir = dir,
                                         .udp_fd = -1,
                                         .tcp_fd = -1,
-                                        .meta = { .level = PROTOCOL_CURRENT,
+                                        .meta = { .level = virtual_announced_level,
                                                   .is_runner = h->is_runner,
                                                   .http_port = 8080,
                                                   .cluster = roster_hash_cluster_id(h->node),

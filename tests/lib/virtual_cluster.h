@@ -20,6 +20,8 @@ struct virtual_cluster {
 
 /* A world with all its machines; no node has started. */
 void virtual_cluster_start(const struct virtual_cluster *opt);
+/* The protocol level that nodes announce when they start. */
+extern uint8_t virtual_announced_level;
 void virtual_cluster_stop(void);
 /* The nodes that run reload these settings, and later starts use them. */
 void virtual_cluster_reload(const struct settings *settings);

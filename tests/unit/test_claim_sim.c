@@ -41,21 +41,100 @@ SCENARIO(questions_that_time_out_do_not_prolong_the_wait_for_another_run)
     virtual_cluster_stop();
 }
 
-SCENARIO(a_key_whose_run_is_gone_goes_to_the_next_client)
+SCENARIO(the_next_client_creates_a_run_that_is_gone_again)
 {
     begin_cluster(3, 1);
     const struct ulid gone = script_accept(0, "key").id;
     script_set_repair_after(40);
     script_power_off(0);
-    script_pass(15); /* the claim must be old enough */
+    script_pass(15);
     script_submit(1, "key", &second);
     SCRIPT_AWAIT(second.came);
     assert_int_equal(second.code, ANSWER_KEY_IN_FLIGHT); /* n0 may be rebooting */
     script_pass(40);
     const struct ulid id = script_accept(1, "key").id;
-    assert_false(ulid_eq(id, gone));
+    assert_true(ulid_eq(id, gone));
     assert_true(ulid_eq(script_accept(2, "key").id, id));
     virtual_cluster_stop();
+}
+
+/* n0 stores the key's run, and goes down before any replica node has it. */
+static void strand_key(void)
+{
+    script_begin(&(struct script_cluster){ test_seed("claim"), 3, 2, 1 });
+    script_apply(0, "");
+    script_set_repair_after(20);
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_intercept(0, 2, "replicate", VIRTUAL_HELD);
+    script_submit(0, "key", &first);
+    SCRIPT_AWAIT(script_seen.requests == 1);
+    script_pass(1);
+    script_power_off(0);
+    script_pass(40);
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    script_intercept(0, 2, "replicate", VIRTUAL_DELIVERED);
+}
+
+SCENARIO(the_first_creation_yields_to_one_of_another_revision)
+{
+    strand_key();
+    script_apply(1, ", \"timeout\": \"2h\"");
+    const struct run again = script_accept(1, "key");
+    assert_int_equal(again.revision, 2);
+    virtual_node_start(&virtual_hosts[0]);
+    script_pass(90);
+    assert_int_equal(script_seen.starts, 1);
+    assert_false(script_owns_run(0, again.id));
+    assert_int_equal(script_accept(0, "key").revision, 2);
+    virtual_cluster_stop();
+}
+
+SCENARIO(of_two_clients_that_find_a_run_gone_only_one_creates_it)
+{
+    strand_key();
+    for (size_t host = 1; host <= 2; host++) {
+        script_intercept(host, 3 - host, "claim", VIRTUAL_DELIVERED);
+    }
+    script_submit(1, "key", &first);
+    script_submit(2, "key", &second);
+    script_pass(1); /* each has lost to the old claim, and searches for its run */
+    for (size_t host = 1; host <= 2; host++) {
+        script_intercept(host, 3 - host, "claim", VIRTUAL_HELD);
+    }
+    script_pass(1);
+    for (size_t host = 1; host <= 2; host++) {
+        script_intercept(host, 3 - host, "claim", VIRTUAL_DELIVERED);
+    }
+    SCRIPT_AWAIT(first.came && second.came);
+    assert_int_equal(first.code, ANSWER_OK);
+    assert_int_equal(second.code, ANSWER_OK);
+    assert_true(ulid_eq(first.run.id, second.run.id));
+    assert_int_equal(run_owner(&first.run), run_owner(&second.run));
+    script_pass(30);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(the_replica_of_a_refused_run_does_not_block_its_key)
+{
+    for (size_t host = 0; host < 3; host++) {
+        script_begin(&(struct script_cluster){ test_seed("claim"), 3, 2, 2 });
+        script_apply(0, "");
+        script_pass(5);
+        script_intercept(0, 1, "replicate", VIRTUAL_ANSWER_LOST);
+        script_intercept(0, 2, "replicate", VIRTUAL_RESET);
+        script_submit(0, "key", &first);
+        SCRIPT_AWAIT(first.came);
+        assert_int_not_equal(first.code, ANSWER_OK);
+        script_intercept(0, 1, "replicate", VIRTUAL_RESET); /* the deletion never arrives */
+        script_intercept(0, 2, "replicate", VIRTUAL_DELIVERED);
+        script_submit(host, "key", &second);
+        SCRIPT_AWAIT(second.came);
+        assert_int_equal(second.code, ANSWER_OK);
+        script_pass(90);
+        assert_int_equal(script_seen.starts, 1);
+        virtual_cluster_stop();
+    }
 }
 
 SCENARIO(a_key_holds_while_all_nodes_with_its_run_are_down)

@@ -269,6 +269,30 @@ SCENARIO(a_firing_whose_run_reached_no_replica_does_not_run_beside_its_replaceme
     }
 }
 
+static enum virtual_fate hold_claims_and_replicas(const struct virtual_host *from,
+                                                  const struct virtual_host *to, const char *target)
+{
+    return strstr(target, "/claim") != NULL ? VIRTUAL_RESET : hold_replicas(from, to, target);
+}
+
+/* The successor has missed the claim, so it chooses a new id, as that release always does. */
+SCENARIO(a_firing_does_not_run_beside_its_replacement_by_the_previous_release)
+{
+    virtual_announced_level = PROTOCOL_0_6;
+    firing_begin(test_seed("firing"), 2, 25);
+    (void)apply_trigger(&(struct due_spec){ .kind = DUE_SCHEDULE, .job = "a", .period_s = 20 });
+    replicating = NULL;
+    virtual_network.fate = hold_claims_and_replicas;
+    SCRIPT_AWAIT(replicating != NULL);
+    script_pass(1);
+    firing_begin_fault(FIRING_CRASH, BIT(replicating->i));
+    script_pass(30);
+    virtual_network.fate = NULL;
+    recover_cluster();
+    assert_int_equal(firing_end().runs, 1);
+    virtual_announced_level = PROTOCOL_CURRENT;
+}
+
 SCENARIO(a_stored_firing_that_has_its_run_is_not_skipped_by_a_later_pause)
 {
     firing_begin(test_seed("firing"), 2, 0);

@@ -237,7 +237,7 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
     member_add_or_update(s.n, &slow);
     run.replica_nodes[0] = member_find(s.n, STR("slow"))->id;
     for (unsigned i = 1; i <= 3; i++) {
-        runs_replicate_new_run(s.n, &run, i, &(struct peer_link){ .bytes = 0 });
+        runs_replicate_new_run(s.n, &run, i, &(struct peer_link){ .bytes = 0 }, false);
         assert_true(runs_is_acceptance_pending(s.n, run.id));
         assert_int_equal(s.replicas.pending, 0);
         runs_replication_on_new_run_stored(s.n, run.id, -ENOSPC);

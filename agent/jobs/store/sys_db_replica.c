@@ -513,14 +513,11 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c)
         }
     }
     int r = sys_sqlite_end(&u);
-    c->granted = !known || ulid_eq(c->known, c->run) || ulid_eq(c->known, c->instead_of) ||
-                 c->how == JOB_CLAIM_SET;
-    if (r != 0 || c->how == JOB_CLAIM_LOOK || !c->granted) {
-        c->granted = c->granted && c->how != JOB_CLAIM_LOOK;
-        c->is_known = known;
+    c->is_known = known;
+    c->granted = job_claim_is_granted(c);
+    if (r != 0 || !c->granted) {
         return r;
     }
-    c->is_known = known;
     u = sys_sqlite_use(&db->sql, c->how == JOB_CLAIM_DROP ? JOB_ST_CLAIM_DROP : JOB_ST_CLAIM_PUT);
     sys_sqlite_bind_text(&u, key);
     if (c->how == JOB_CLAIM_DROP) {
@@ -528,7 +525,7 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c)
     } else {
         sys_sqlite_bind_blob(&u, (struct str){ (const char *)c->hash, sizeof c->hash });
         job_db_bind_id(&u, &c->run);
-        sys_sqlite_bind_i64(&u, c->at_us);
+        sys_sqlite_bind_i64(&u, job_claim_get_stored_us(c));
     }
     return sys_sqlite_run(&u);
 }

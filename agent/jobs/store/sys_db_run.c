@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include "agent/jobs/jobs_internal.h"
+#include "agent/jobs/replica.h"
 #include "agent/jobs/store/sys_db_internal.h"
 #include "common/mem.h"
 
@@ -156,6 +157,19 @@ static int run_add(struct job_db *db, const struct run *run, struct str spec)
     return taken ? -EALREADY : r != 0 ? r : job_db_index_row_put(db, JOB_DB_OWN, run);
 }
 
+/* Another node may have created a key's run too, and sent its replica here meanwhile. Returns
+ * -ESTALE if that record wins. */
+static int drop_other_creation(struct job_db *db, const struct run *run)
+{
+    struct run other;
+    const int r = job_db_read_one(db, JOB_ST_REPLICA_GET, &run->id, &other);
+
+    if (r != 0) {
+        return r == -ENOENT ? 0 : r;
+    }
+    return job_replica_cmp(&other, run) > 0 ? -ESTALE : job_db_drop_replica(db, &run->id);
+}
+
 int job_db_accept(struct job_db *db, const struct run *run, struct str spec, struct str key,
                   bool *ret_replayed, struct run *ret_known)
 {
@@ -169,6 +183,9 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
     }
     r = run_is_of_batch(run) && run->attempt > 1 ? job_db_drop_replica(db, &run->id) : 0;
     r = r != 0 || !run_is_of_batch(run) ? r : job_db_refuse_deleted(db, &run->id);
+    if (r == 0 && key.n != 0) {
+        r = drop_other_creation(db, run);
+    }
     r = r != 0 ? r : run_add(db, run, spec);
     r = r != 0 ? r
                : job_db_count(db, run->job, run->revision, (enum run_state)run->state,

@@ -58,7 +58,7 @@ static void request_unlink(void *arg)
 static void request_end(struct request *r)
 {
     if (r->claimed) {
-        runs_claim_drop(r->node, str_of(r->key), r->id);
+        runs_claim_drop(r->node, str_of(r->key), r->id, r->claimed_us);
     }
     /* Remove the payload file now, not when the scope is freed: a refused line of a batch is
      * submitted again under the same id. */
@@ -341,9 +341,8 @@ static void answer_submit_request(struct request *r, const struct job_effect *fx
     } else if (r->key_reused) {
         request_fail_key_reused(r);
     } else {
-        /* A node that is cut off does not know whether a replica node has the run. So the key
-         * stays claimed, until the majority finds that none has. */
-        r->claimed = r->claimed && fx->status != -ENETUNREACH;
+        /* The run's deletion may not reach a replica node, so the key goes on naming the run. */
+        r->claimed = r->claimed && !r->is_sent;
         request_fail_with_store_error(r, fx->status);
     }
 }

@@ -36,7 +36,9 @@ struct request {
     bool is_pull_error;         /* see struct answer_error */
     bool is_accepted_as_failed; /* the run's cause has a refusal, so the run never starts */
     bool confirm;               /* a cancel whose response waits until a replica has it */
-    bool claimed; /* the idempotency key is claimed for this run in the whole cluster */
+    bool claimed; /* this request has made the key's claim, and drops it if it fails */
+    int64_t claimed_us;
+    bool is_sent; /* a replica node may have the run */
     char key[JOB_STORE_KEY_MAX + 1];
     char spool_name[64]; /* the payload's file in spool/; "": there is no file to remove */
     char *inline_payload;

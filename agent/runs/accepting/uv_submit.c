@@ -35,12 +35,26 @@ static const struct digest no_image = { .algo = DIGEST_SHA256 };
 
 /* ---- the steps of a submit ---- */
 
+static void on_key_claimed(void *arg, enum answer_code code, const struct run *run);
+
+/* Has this node got the run of a key since it searched for that run? */
+static bool has_run_appeared(const struct node *n, struct ulid id)
+{
+    const struct runs_replication *c = runs_replication_find(n, id);
+
+    return c != NULL && !c->gone;
+}
+
 static void enqueue_run(struct request *r)
 {
     struct node *n = r->node;
     struct job_event ev = { .type = JOB_EV_SUBMIT, .run = &r->run, .token = r->token };
     char key[ULID_TEXT_CAP];
 
+    if (r->key[0] != '\0' && has_run_appeared(n, r->id)) {
+        on_key_claimed(r, ANSWER_KEY_IN_FLIGHT, NULL);
+        return;
+    }
     if (!request_check_queue_limits(r, r->run.job)) {
         return;
     }
@@ -70,10 +84,7 @@ static void on_key_claimed(void *arg, enum answer_code code, const struct run *r
 {
     struct request *r = arg;
 
-    if (code == ANSWER_OK && run == NULL) {
-        r->claimed = true;
-        store_payload(r);
-    } else if (code == ANSWER_OK) {
+    if (code == ANSWER_OK) {
         struct run known = *run;
         r->replayed = true;
         request_succeed(r, &known);
@@ -91,6 +102,26 @@ static void on_key_claimed(void *arg, enum answer_code code, const struct run *r
     }
 }
 
+/* A second creation has epoch 2, so that it wins over the first if that appears after all. */
+static void on_key_won(void *arg, struct ulid id, int64_t claimed_us)
+{
+    struct request *r = arg;
+
+    if (ulid_eq(id, r->id)) {
+        r->claimed = true;
+        r->claimed_us = claimed_us;
+        store_payload(r);
+    } else if (has_run_appeared(r->node, id)) {
+        on_key_claimed(r, ANSWER_KEY_IN_FLIGHT, NULL);
+    } else {
+        r->id = r->run.id = id;
+        r->run.epoch = 2;
+        r->run.owner = r->node->id32;
+        runs_replication_choose_nodes(r->node, &r->run);
+        store_payload(r);
+    }
+}
+
 /* The run is acceptable, so claim its idempotency key, if it has one. */
 static void claim_idempotency_key(struct request *r)
 {
@@ -102,8 +133,8 @@ static void claim_idempotency_key(struct request *r)
         (fitness_is_in_minority(r->node) ||
          (runs_is_run_of_firing(&r->run) && runs_is_held_by_split(r->node, &r->run)))) {
         on_key_claimed(r, ANSWER_STARTING, NULL);
-    } else if (r->key[0] == '\0' ||
-               !runs_claim_key(r->node, scope_of(r), str_of(r->key), &r->run, on_key_claimed, r)) {
+    } else if (r->key[0] == '\0' || !runs_claim_key(r->node, scope_of(r), str_of(r->key), &r->run,
+                                                    on_key_won, on_key_claimed, r)) {
         store_payload(r);
     }
 }
@@ -921,7 +952,8 @@ void runs_store_and_replicate_new_run(struct node *n, const struct job_effect *f
             n->store, key, (struct str){ r->inline_payload, r->inline_payload_len }, false));
         r->inline_payload = mem_free(r->inline_payload);
     }
-    runs_replicate_new_run(n, fx->run, fx->seq, &r->linked);
+    r->is_sent = fx->run->replica_nodes_len != 0;
+    runs_replicate_new_run(n, fx->run, fx->seq, &r->linked, r->key[0] != '\0');
     base_asked(job_store_accept_run(n->store, scope_of(a), fx->run,
                                     (r->batch_doc != NULL ? r->batch_doc : r->doc)->job,
                                     str_of(r->key), on_run_accepted, a));

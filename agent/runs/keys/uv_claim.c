@@ -4,8 +4,7 @@
  *
  *   ask one arbiter ─ granted ─> ask the others ─ a quorum has granted it ─> the key is ours
  *          └──────────────────────────┴─ another run has the key ─ its record is found ─> replayed
- *                                                └─ no live node has it (its node died before
- * storing it): after a while the key is ours
+ *                     no live node has that run ─ the claim is renewed ─> we create it under its id
  *
  * A key's arbiters are the first three nodes in the roster's order for the key. Of two simultaneous
  * requests the second loses at the first arbiter, and writes nothing. Missing arbiters are not
@@ -17,6 +16,7 @@
 
 #include <errno.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/accepting/uv_firing.h"
@@ -33,12 +33,9 @@ enum {
     GRACE_MS = 20,
     WAIT_MS = 100,   /* poll interval while the key's run is being accepted elsewhere */
     WAITS_MS = 3000, /* after polling this long, the client gets ANSWER_KEY_IN_FLIGHT */
-    /* A claim of this age is stranded if all live members say that they lack its run. The next
-     * request may then take the key. */
-    STRANDED_MS = 10000,
-    /* The request must also have searched for that run this long, because the claim's age is
-     * computed from two nodes' clocks. */
-    STRANDED_WAITS_MS = 1000,
+    /* The key's run is created again if all live members still lack it after this time. */
+    SEARCH_MS = 1000,
+    STALL_MS = 5000, /* after a round of this length, this node may have counted as dead */
     ROUNDS_MAX = 3,
     /* Limit for the nodes that get a "look", a read-only request for an earlier claim of the key.
      * The first in the key's rendezvous order are chosen. */
@@ -63,13 +60,17 @@ struct claiming {
     char key[JOB_STORE_KEY_MAX + 1];
     struct job_claim claim;
     runs_claim_fn *fn;
+    runs_claim_won_fn *won;
     void *arg;
     struct scope *round;
     /* The first `voters` nodes are asked to grant the key, in this order. The others only get a
      * read-only request. */
     struct question questions[RUNS_ARBITERS + LOOKS_MAX];
     size_t len, voters;
-    struct job_claim theirs; /* the claim of the other run that has the key */
+    struct job_claim theirs; /* the claim of the other request that has the key */
+    int64_t seen_us;         /* see job_claim_judge_vote() */
+    bool is_contested;       /* a voter of this round has answered JOB_CLAIM_CONTESTED */
+    bool is_creating;        /* this request may still create the run `claim.run` */
     /* If the key names a run that may be only on nodes that are down, the result is
      * ANSWER_KEY_IN_FLIGHT. Without this flag the new run gets the key. */
     bool awaits_missing;
@@ -333,9 +334,9 @@ static void send_claim_outcome(struct node *n, uint32_t to, const char *key,
     }
 }
 
-void runs_claim_drop(struct node *n, struct str key, struct ulid run)
+void runs_claim_drop(struct node *n, struct str key, struct ulid run, int64_t at_us)
 {
-    const struct job_claim c = { .how = JOB_CLAIM_DROP, .run = run, .at_us = sys_wall_us() };
+    const struct job_claim c = { .how = JOB_CLAIM_DROP, .run = run, .at_us = at_us };
     uint32_t voters[RUNS_ARBITERS];
     char name[JOB_STORE_KEY_MAX + 1];
 
@@ -357,11 +358,26 @@ static void finish_claim(struct claiming *x, enum answer_code code, const struct
     x->fn(x->arg, code, run);
 }
 
+/* No live node has the run that the key names. */
+static void renew_claim(struct claiming *x)
+{
+    enum { SPREAD_US = 1000 }; /* two requests must not choose the same time */
+
+    if (ulid_eq(x->claim.run, x->theirs.run)) {
+        x->seen_us = MAX(x->theirs.at_us, x->claim.at_us);
+    } else {
+        x->seen_us = x->theirs.at_us;
+    }
+    x->claim.run = x->theirs.run;
+    x->claim.at_us = MAX(sys_wall_us(), x->seen_us) + 1 + (int64_t)(sys_random_u64() % SPREAD_US);
+    x->is_creating = x->claim.how == JOB_CLAIM_ASK;
+    begin_voting_round(x);
+}
+
 static void on_run_located(void *arg, const char *name, const struct run *run)
 {
     struct claiming *x = arg;
     struct node *n = x->node;
-    int64_t age_us = sys_wall_us() - x->theirs.at_us;
 
     if (x->waits++ == 0) {
         x->waits_since_ms = loop_now_ms(n->loop);
@@ -369,11 +385,9 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
     const uint64_t waited_ms = loop_now_ms(n->loop) - x->waits_since_ms;
     if (run != NULL) {
         finish_claim(x, ANSWER_OK, run);
-    } else if (name == NULL && age_us > (int64_t)STRANDED_MS * 1000 &&
-               waited_ms >= STRANDED_WAITS_MS && x->rounds < ROUNDS_MAX) {
-        CODE_PROBE(claim_stranded);
-        x->claim.instead_of = x->theirs.run;
-        begin_voting_round(x);
+    } else if (name == NULL && waited_ms >= SEARCH_MS && x->rounds < ROUNDS_MAX) {
+        CODE_PROBE(claim_renewed);
+        renew_claim(x);
     } else if (waited_ms < WAITS_MS) {
         scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, find_winning_run, x);
     } else {
@@ -421,9 +435,8 @@ static void report_claim_won(void *arg)
 
     end_voting_round(x);
     if (x->voters != 0 && x->rounds < ROUNDS_MAX &&
-        loop_now_ms(x->node->loop) - x->round_ms > STRANDED_MS / 2) {
-        /* This node or its disk has stalled, and another may have taken the key as stranded. */
-        x->claim.at_us = sys_wall_us();
+        loop_now_ms(x->node->loop) - x->round_ms > STALL_MS) {
+        /* Another request may have renewed the claim meanwhile. */
         begin_voting_round(x);
         return;
     }
@@ -433,17 +446,23 @@ static void report_claim_won(void *arg)
             send_claim_outcome(x->node, x->questions[i].node, x->key, &x->claim);
         }
     }
-    finish_claim(x, ANSWER_OK, NULL);
+    if (x->claim.how == JOB_CLAIM_LOOK) {
+        finish_claim(x, ANSWER_OK, NULL);
+    } else {
+        x->won(x->arg, x->claim.run,
+               x->claim.at_us); /* x ends with the request: runs_claim_is_pending() */
+    }
 }
 
-static void report_claim_lost(struct claiming *x)
+static void report_claim_lost(struct claiming *x, bool drops_votes)
 {
     const struct job_claim drop = { .how = JOB_CLAIM_DROP,
                                     .run = x->claim.run,
                                     .at_us = x->claim.at_us };
 
+    x->is_creating = false;
     end_voting_round(x);
-    for (size_t i = 0; i < x->voters; i++) {
+    for (size_t i = 0; drops_votes && i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_GRANTED || x->questions[i].reply == REPLY_PENDING) {
             send_claim_outcome(x->node, x->questions[i].node, x->key, &drop);
         }
@@ -492,11 +511,15 @@ static void continue_voting_round(struct claiming *x)
     if (waits) {
         return;
     }
-    if (count_votes(x, REPLY_PENDING) != 0) {
+    if (x->is_contested && granted < RUNS_QUORUM) {
+        report_claim_lost(x, true);
+    } else if (count_votes(x, REPLY_PENDING) != 0) {
         scope_timer_start(scope_of(x), &x->again, GRACE_MS, 0, report_claim_won, x);
     } else if (fitness_is_in_minority(x->node) && x->claim.how == JOB_CLAIM_ASK) {
         end_voting_round(x);
-        runs_claim_drop(x->node, str_of(x->key), x->claim.run);
+        if (x->seen_us == x->claim.at_us) { /* not a renewal, so no run has this id */
+            runs_claim_drop(x->node, str_of(x->key), x->claim.run, x->claim.at_us);
+        }
         finish_claim(x, ANSWER_STARTING, NULL);
     } else if (granted != 0 && !has_quorum(x) && !fitness_confirm_majority(x->node, x->round_ms)) {
         /* The silent arbiters may be granting the key on the other side of a split. */
@@ -523,12 +546,19 @@ static void handle_vote(struct question *q, const struct job_claim *answer)
 
     runs_record_peer_latency(x->node, q->node, q->asked_ms);
     q->reply = answer != NULL && answer->granted ? REPLY_GRANTED : REPLY_OTHER;
-    if (answer != NULL && answer->is_known && !ulid_eq(answer->run, x->claim.run) &&
-        !ulid_eq(answer->run, x->claim.instead_of)) {
-        x->theirs = *answer;
-        report_claim_lost(x);
-    } else {
+    const enum job_claim_vote vote = job_claim_judge_vote(
+        &x->claim, x->seen_us, answer != NULL && answer->is_known ? answer : NULL);
+    if (vote == JOB_CLAIM_UNOPPOSED) {
         continue_voting_round(x);
+        return;
+    }
+    CODE_PROBE_IF(claim_renewed_by_another_request, vote == JOB_CLAIM_RENEWED);
+    x->theirs = *answer;
+    if (vote == JOB_CLAIM_CONTESTED && q < x->questions + x->voters) {
+        x->is_contested = true;
+        continue_voting_round(x);
+    } else {
+        report_claim_lost(x, vote != JOB_CLAIM_RENEWED);
     }
 }
 
@@ -579,6 +609,7 @@ static void begin_voting_round(void *arg)
         return;
     }
     x->rounds++;
+    x->is_contested = false;
     x->round_ms = loop_now_ms(x->node->loop);
     x->round = base_scope(scope_of(x));
     choose_nodes_to_query(x);
@@ -597,7 +628,7 @@ bool runs_claim_is_pending(const struct node *n, struct ulid run)
 {
     LIST_EACH (pos, &n->runs->claims->pending) {
         const struct claiming *x = LIST_ITEM(pos, struct claiming, link);
-        if (x->round != NULL && ulid_eq(x->claim.run, run)) {
+        if (x->is_creating && ulid_eq(x->claim.run, run)) {
             return true;
         }
     }
@@ -620,6 +651,7 @@ static struct claiming *create_claim(struct node *n, struct scope *scope, struct
     x->fn = fn;
     x->arg = arg;
     x->claim = (struct job_claim){ .how = JOB_CLAIM_LOOK, .at_us = sys_wall_us() };
+    x->seen_us = x->claim.at_us;
     REQUIRE(str_copy(x->key, sizeof(x->key), key) == 0);
     return x;
 }
@@ -635,18 +667,21 @@ void runs_find_other_run_with_key(struct node *n, struct scope *scope, struct st
 {
     struct claiming *x = create_claim(n, scope, key, fn, arg);
 
-    x->claim.instead_of = run;
+    x->claim.run = run;
+    x->seen_us = INT64_MAX;
     begin_voting_round(x);
 }
 
 bool runs_claim_key(struct node *n, struct scope *scope, struct str key, const struct run *run,
-                    runs_claim_fn *fn, void *arg)
+                    runs_claim_won_fn *won, runs_claim_fn *fn, void *arg)
 {
     if (is_only_member(n) && !n->runs->claims->may_have_claims && runs_are_claims_replicated(n) &&
         !should_await_member_discovery(n, key)) {
         return false;
     }
     struct claiming *x = create_claim(n, scope, key, fn, arg);
+    x->won = won;
+    x->is_creating = true;
     x->claim.how = JOB_CLAIM_ASK;
     x->claim.run = run->id;
     memcpy(x->claim.hash, run->request_hash, sizeof(x->claim.hash));

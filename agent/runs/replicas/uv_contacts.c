@@ -73,3 +73,13 @@ void runs_free_contacts(struct node *n)
     }
     map_release(&n->replicas->contacts.by_id);
 }
+
+void runs_ask_owner_soon(struct node *n, uint32_t owner)
+{
+    const uint64_t now = loop_now_ms(n->loop);
+    uint64_t *asked_ms = &runs_get_contact(n, owner)->asked_ms;
+
+    if (now - *asked_ms >= RUNS_ASK_AGAIN_MS) {
+        *asked_ms = now - CONTACT_ASK_MS;
+    }
+}

@@ -1,6 +1,7 @@
 /*
- * An owner can die when its store has the run of a firing, but no replica node has. Its successor
- * then repeats the firing under the same key. When the owner returns, its run is a duplicate.
+ * An owner can die when its store has the run of a firing, but no replica node has. A successor
+ * of release 0.6.0 then repeats the firing with a new id. When the owner returns, its run is a
+ * duplicate.
  *
  *   a replica node lacks a queued run ─> read its key ─> a later run has that key ─> delete the run
  */
@@ -65,6 +66,9 @@ void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t repli
     struct runs_replication *c = runs_replication_find(n, id);
     struct run run;
 
+    if (cluster_supports_protocol(n, PROTOCOL_0_7)) {
+        return;
+    }
     if (c->refused_by == 0 && find_unstarted_fired_run(n, id, &run)) {
         struct check *x = base_open(&n->scope, sizeof *x, NULL);
         *x = (struct check){ n, id };

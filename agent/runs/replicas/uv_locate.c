@@ -236,6 +236,21 @@ static void report_whether_run_accepted(struct settling *x, bool accepted)
     x->fn(x->arg, x->name, accepted ? &x->run : NULL);
 }
 
+/* The node with the replica would notice only within a minute that the owner lacks the run. */
+static void report_lack_to_replica_node(const struct settling *x)
+{
+    AUTO_BUF struct buf body = BUF_INIT(4096);
+    struct node *n = x->node;
+
+    if (cluster_hash_node_name(str_of(x->name)) == run_owner(&x->run)) {
+        runs_ask_owner_soon(n, run_owner(&x->run)); /* the replica is here */
+    } else {
+        peer_write_attempt_list(&body, &(struct peer_about){ .id = x->run.id, .is_refused = true },
+                                1);
+        peer_post(n, &n->scope, x->name, WHERE_TARGET, &body, WHERE_MS, NULL, NULL);
+    }
+}
+
 /* Handles the owner's response to the question whether it has accepted the run. An owner that does
  * not know the run has just refused it, or has lost its disk, and then a replica node soon takes
  * over. An owner that does not respond may have refused it too. In these cases the run is reported
@@ -244,17 +259,20 @@ static void report_whether_run_accepted(struct settling *x, bool accepted)
 static void on_owner_response(void *arg, const struct peer_call_end *end)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    struct str have;
+    struct str have = STR("");
 
     if (end->rc != 0) {
         CODE_PROBE(claim_owner_does_not_respond);
         report_whether_run_accepted(arg, false);
         return;
     }
-    report_whether_run_accepted(arg,
-                                json_parse(end->text.p, end->text.n, NULL, &doc, NULL) != 0 ||
-                                    !json_str(json_get(json_root(doc), "have"), &have) ||
-                                    (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
+    if (json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0) {
+        (void)json_str(json_get(json_root(doc), "have"), &have);
+    }
+    if (str_eqs(have, "none")) {
+        report_lack_to_replica_node(arg);
+    }
+    report_whether_run_accepted(arg, !str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING));
 }
 
 static void query_owner(struct settling *x, const struct member *owner)
@@ -301,12 +319,13 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
     x->run = *run;
     CODE_PROBE_IF(claim_of_run_that_a_member_has_deleted, run->is_deleted);
     const struct member *owner = member_find_live_by_id(n, run_owner(run));
-    bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->epoch == 1;
+    bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->attempt == 1;
     if (may_go && owner != NULL) {
         query_owner(x, owner);
     } else if (may_go && run_owner(run) == n->id32) {
-        /* A non-empty name means that only other nodes have the run: this node has just refused it.
-         */
+        if (name[0] != '\0') { /* only other nodes have the run: this node has just refused it */
+            report_lack_to_replica_node(x);
+        }
         report_whether_run_accepted(x, name[0] == '\0' && !runs_is_acceptance_pending(n, run->id));
     } else {
         /* An owner that cannot be asked may still refuse the run. Otherwise the run fails over. */

@@ -54,6 +54,8 @@ void runs_free_contacts(struct node *n);
 /* Finds or adds the entry, and brings it up to date with gossip. It is valid until the next call.
  */
 struct runs_contact *runs_get_contact(const struct node *n, uint32_t id);
+/* Brings the next question about that owner's runs forward, unless the last one was just now. */
+void runs_ask_owner_soon(struct node *n, uint32_t owner);
 struct contact_observer runs_get_contact_observer(const struct node *n);
 
 /* -- uv_inquiry.c -- */

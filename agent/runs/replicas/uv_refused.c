@@ -2,15 +2,19 @@
  * Remembers the last runs that this node has refused after a replica node failed to respond. The
  * record may still reach that node, because TCP delivers it when a split ends. That node asks this
  * one before it takes the run over (uv_inquiry.c), and deletes its replica of a refused run.
+ * That matters only if the sender's next try gets another id, as it does without a key.
  */
 #include "agent/runs/replicas/uv_replication.h"
 
-void runs_remember_refused_run(struct node *n, const struct run *run)
+void runs_remember_refused_run(const struct runs_replication *c)
 {
-    struct runs_replicas *r = n->replicas;
+    struct runs_replicas *r = c->node->replicas;
+    /* Release 0.6.0 gives the key of a run that it cannot find to a new id. */
+    const bool keeps_id =
+        c->batch_index != 0 || (c->has_key && cluster_supports_protocol(c->node, PROTOCOL_0_7));
 
-    if (run->batch_index == 0) { /* a batch's run is submitted again under the same id */
-        r->refused.ids[r->refused.count++ % ARRAY_LEN(r->refused.ids)] = run->id;
+    if (!keeps_id) {
+        r->refused.ids[r->refused.count++ % ARRAY_LEN(r->refused.ids)] = c->id;
     }
 }
 

@@ -302,6 +302,7 @@ struct where {
     struct node *node;
     struct query *query;
     struct ulid id;
+    bool does_owner_lack; /* as the sender has just heard from the owner */
 };
 
 static void respond_with_run_location(struct where *x, int status, const char *have,
@@ -340,6 +341,9 @@ static void on_record_read_for_location(void *arg, int status, const struct run 
         base_asked(job_store_get_tombstone(x->node->store, scope_of(x), x->id,
                                            on_tombstone_read_for_location, x));
     } else {
+        if (status == 0 && !own && x->does_owner_lack && !run_is_ended(run)) {
+            runs_ask_owner_soon(x->node, run_owner(run));
+        }
         respond_with_run_location(x, status, own ? "run" : "copy", run);
     }
 }
@@ -355,6 +359,8 @@ void runs_serve_run_location(struct node *n, struct query *q, struct str from, s
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    *x = (struct where){ .node = n, .query = q, .id = about.id };
+    *x = (struct where){
+        .node = n, .query = q, .id = about.id, .does_owner_lack = about.is_refused
+    };
     base_asked(job_store_get_known(n->store, scope_of(q), x->id, on_record_read_for_location, x));
 }

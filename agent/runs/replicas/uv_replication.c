@@ -316,7 +316,7 @@ static void refuse_run(struct runs_replication *c, int status)
     struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq, .status = status };
 
     if (c->moved || !are_all_replicas_current(c)) {
-        runs_remember_refused_run(n, c->run);
+        runs_remember_refused_run(c);
     }
     runs_replication_delete_run(c, c->run);
     n->replicas->on_event(n, &ev);
@@ -374,12 +374,13 @@ static void accept_or_refuse_run(struct runs_replication *c)
 }
 
 void runs_replicate_new_run(struct node *n, const struct run *run, uint64_t seq,
-                            const struct peer_link *linked)
+                            const struct peer_link *linked, bool has_key)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
 
-    /* A refused line of a batch is submitted again under the same id, perhaps before a slow replica
-     * node has received the refusal. The new record replaces that pending message. */
+    /* A refused line of a batch, or run with a key, is submitted again under the same id, perhaps
+     * before a slow replica node has received the refusal. The new record replaces that pending
+     * message. */
     if (c != NULL) {
         INSIST(c->run == NULL);
         runs_replication_free(c);
@@ -390,6 +391,7 @@ void runs_replicate_new_run(struct node *n, const struct run *run, uint64_t seq,
         base_out_of_memory("a run's copies");
     }
     c->seq = seq;
+    c->has_key = has_key;
     c->linked = linked->bytes != 0 ? mem_dup(linked, sizeof(*linked)) : NULL;
     if (c->linked != NULL) {
         c->linked->run = run->id;

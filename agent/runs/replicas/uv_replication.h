@@ -89,6 +89,7 @@ struct runs_replication {
     uint32_t refused_by; /* a replica node whose winning record is being stored here; else 0 */
     bool is_doubted;  /* this node was away, and no replica node has confirmed the record since */
     bool is_stranded; /* the run has ended, and its replica nodes have died without that record */
+    bool has_key;     /* the run is being accepted under a key */
     bool moved;       /* the replica nodes differ from those in the stored record */
     uint8_t hold;     /* enum runs_stored_hold */
     unsigned n;
@@ -195,7 +196,7 @@ bool runs_has_enough_replica_nodes(const struct node *n);
 /* Sends a new run to its replica nodes while the store writes it. JOB_EV_STORED follows when both
  * are done. */
 void runs_replicate_new_run(struct node *n, const struct run *run, uint64_t seq,
-                            const struct peer_link *linked);
+                            const struct peer_link *linked, bool has_key);
 /* Reports the result of the store's write of a run that
  * runs_replicate_new_run() has sent. */
 void runs_replication_on_new_run_stored(struct node *n, struct ulid id, int status);
@@ -321,7 +322,7 @@ void runs_end_storing_early_payload(struct node *n, struct ulid id, bool good);
 bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint64_t bytes);
 
 /* -- uv_refused.c -- */
-void runs_remember_refused_run(struct node *n, const struct run *run);
+void runs_remember_refused_run(const struct runs_replication *c);
 bool runs_was_run_refused(const struct node *n, struct ulid id);
 
 /* -- uv_confirm.c -- */
