@@ -263,6 +263,12 @@ int job_inherit_labels(struct job *j, struct str labels, size_t *ret_dropped);
 /* Initialises a run of this job: calls run_init() and fills in image, command, labels, limits and
  * policy. The caller adds the trigger, digest, payload size and entry node. */
 void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct run *ret);
+/* Differs between a deleted job and a later one of its name. Odd, or 0 if j has no creation time.
+ */
+static inline uint32_t job_get_incarnation(const struct job *j)
+{
+    return j->created_us != 0 ? (uint32_t)j->created_us | 1 : 0;
+}
 
 /* The next three functions fill in the fields that a job's row has beside its document, if a
  * release before 0.5 wrote the row. A NULL value changes nothing. -ENOMEM. */

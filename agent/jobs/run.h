@@ -434,6 +434,9 @@ struct run {
     /* Not 0 once the executor of a run that starts only once may launch this attempt: the
      * executor's sandbox_hello.boot_hash at that time (agent/runs/replicas/uv_start_once.c). */
     uint32_t launch_boot;
+    /* Tells a job from one of the same name that was deleted: job_get_incarnation(). 0: a one-off,
+     * or a record of release 0.6.0. */
+    uint32_t incarnation;
     struct digest image_digest;
     /* SHA-256 of the request that created the run; not shown to clients */
     uint8_t request_hash[32];

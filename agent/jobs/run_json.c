@@ -536,6 +536,7 @@ const struct fields_row run_fields[] = {
     RUN(outbox, "outbox", OBJECT, .rows = outbox_fields, .flags = FIELDS_INTERNAL | FIELDS_OMIT,
         .has = has_outbox),
     RUN(requirement, "requirement", TEXT, .flags = FIELDS_INTERNAL | FIELDS_OMIT | FIELDS_LENIENT),
+    RUN(incarnation, "inc", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(launch_boot, "launch_boot", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(payload_checksum, "payload_checksum", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     FIELDS_END,

@@ -249,10 +249,13 @@ bool runs_is_batch_paused(const struct node *n, const struct run *run);
 
 /* ---- uv_deleted_job.c ---- */
 
+struct runs_deleted_job {
+    uint32_t revision, incarnation;
+};
 /* Call this just before the job's row is removed. If the job is paused, no run of this or an
  * earlier revision starts any more, on any node. Fails as table_write() does, and then changes
  * nothing. */
-int runs_end_pause_of_deleted_job(struct node *n, const char *job, uint32_t revision);
+int runs_end_pause_of_deleted_job(struct node *n, const char *job, struct runs_deleted_job deleted);
 
 /* ---- uv_quota.c ---- */
 

@@ -157,7 +157,10 @@ void runs_update_queue_pause(struct node *n, const char *job);
 #define RUNS_DELETED_JOB_DETAIL "its job was deleted while it was paused"
 int runs_deleted_jobs_start(struct node *n);
 void runs_deleted_jobs_tick(struct node *n);
-int runs_write_deleted_job_row(struct node *n, const char *job, uint32_t revision);
+int runs_write_deleted_job_row(struct node *n, const char *job, struct runs_deleted_job deleted);
+/* Call for a run that a user retries or repeats: an earlier deletion of its job does not cancel it.
+ */
+void runs_spare_from_deletion(const struct node *n, struct run *run);
 /* Must this run or batch start no further attempt, because its job was deleted while paused? */
 bool runs_is_cancelled_by_deletion(const struct node *n, const struct run *run);
 /* Makes the next tick cancel such runs. */

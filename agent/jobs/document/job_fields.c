@@ -447,6 +447,7 @@ void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct ru
     run_init(ret, id, now_us);
     ret->revision = j->revision;
     ret->variant = j->variant;
+    ret->incarnation = job_get_incarnation(j);
     ret->limits = j->limits;
     ret->policy = j->policy;
     JOB_FIELDS_EACH (f, job_fields) {

@@ -31,6 +31,8 @@ struct request {
     /* programs.fn is set while the request waits for the inspection of its image */
     struct supply_wait programs;
     uint64_t programs_until_ms;
+    bool is_repeat;
+    uint32_t incarnation; /* of the run that is repeated */
     bool replayed;
     bool key_reused;
     bool is_pull_error;         /* see struct answer_error */

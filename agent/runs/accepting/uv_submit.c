@@ -521,6 +521,10 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
 
     r->id = ulid_block(&n->runs->ids, (uint64_t)(now_us / 1000), sys_random_u64(), s->batch_len);
     job_make_run(r->doc->job, r->id, now_us, &r->run);
+    if (r->is_repeat) {
+        r->run.incarnation = r->incarnation;
+        runs_spare_from_deletion(n, &r->run);
+    }
     if (s->is_batch) {
         convert_to_batch(&r->run, s);
     }
@@ -842,6 +846,8 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
     if (doc == NULL) {
         base_out_of_memory("a job document");
     }
+    r->is_repeat = true;
+    r->incarnation = earlier->incarnation;
     memcpy(r->profile, earlier->profile, sizeof r->profile);
     REQUIRE(str_copy(r->spool_name, sizeof r->spool_name, s->spool_name) == 0);
     if (s->debug != RUN_DEBUG_NONE) {
@@ -892,6 +898,7 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
      * this run at the replica nodes. */
     r->run.user_retries = (uint16_t)(attempt - 1);
     r->run.owner = batch->owner;
+    r->run.incarnation = batch->incarnation;
     r->run.trigger = batch->trigger;
     r->run.scheduled_us = batch->scheduled_us;
     r->run.image_digest = batch->image_digest;

@@ -17,7 +17,7 @@ enum { CANCELS_PER_TICK = 1024, EXPIRY_MS = 3600 * 1000 };
 /* A job that another node has deleted, and whose pause may still have to be removed. */
 struct deleted_job {
     struct list link;
-    uint32_t revision;
+    struct runs_deleted_job job;
     char name[RUN_JOB_CAP];
 };
 
@@ -27,9 +27,9 @@ struct runs_deleted_jobs {
     struct scope_timer expiry;
 };
 
-int runs_end_pause_of_deleted_job(struct node *n, const char *job, uint32_t revision)
+int runs_end_pause_of_deleted_job(struct node *n, const char *job, struct runs_deleted_job deleted)
 {
-    const int rc = runs_is_job_paused(n, job) ? runs_write_deleted_job_row(n, job, revision) : 0;
+    const int rc = runs_is_job_paused(n, job) ? runs_write_deleted_job_row(n, job, deleted) : 0;
 
     if (rc == 0) {
         runs_drop_job_pause(n, job);
@@ -132,7 +132,7 @@ static void on_job_row_changed(void *arg, const struct table_row_view *row,
 
     if (row == NULL && old != NULL && row_job_parse(old->key, old->value, &job, NULL) == 0) {
         struct deleted_job *x = base_alloc(&n->scope, sizeof *x, NULL);
-        x->revision = job->revision;
+        x->job = (struct runs_deleted_job){ job->revision, job_get_incarnation(job) };
         (void)str_copy(x->name, sizeof x->name, old->key);
         list_push_back(&n->runs->deleted_jobs->unchecked, &x->link);
     }
@@ -146,7 +146,7 @@ static void end_remaining_pauses(struct node *n)
     LIST_EACH_SAFE (l, &n->runs->deleted_jobs->unchecked) {
         struct deleted_job *x = LIST_ITEM(l, struct deleted_job, link);
         if (table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(x->name), NULL) ||
-            runs_end_pause_of_deleted_job(n, x->name, x->revision) == 0) {
+            runs_end_pause_of_deleted_job(n, x->name, x->job) == 0) {
             list_remove(l);
             (void)scope_free(x);
         }

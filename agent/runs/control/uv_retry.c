@@ -28,6 +28,7 @@ static void enqueue_retry(struct request *r, const struct run *run, const struct
     };
 
     next.is_reopened = r->is_reopening;
+    runs_spare_from_deletion(r->node, &next);
     runs_process_job_event(r->node, &ev);
 }
 

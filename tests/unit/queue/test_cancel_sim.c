@@ -141,6 +141,26 @@ SCENARIO(a_restart_right_after_the_deletion_starts_nothing_but_a_retry_does)
     virtual_cluster_stop();
 }
 
+SCENARIO(no_clock_decides_which_runs_a_deletion_cancels)
+{
+    for (int64_t off_s = -50; off_s <= 50; off_s += 100) {
+        struct script_answer retried;
+        begin_cluster(3, 1, "");
+        virtual_hosts[2].wall_off_us = off_s * 1000000;
+        run_command(0, PAUSE);
+        const struct ulid old = script_accept(2, "").id;
+        script_power_off(2);
+        run_command(0, DELETE);
+        script_apply(1, "");
+        start_node(2);
+        await_cancel_by_deletion(2, old);
+        assert_int_equal(script_seen.starts, 0);
+        script_retry(2, old, &retried);
+        SCRIPT_AWAIT(script_record(2, old).state == RUN_RUNNING);
+        virtual_cluster_stop();
+    }
+}
+
 SCENARIO(a_deletion_meets_a_pause_from_the_other_side_of_a_split)
 {
     begin_cluster(2, 1, "");
