@@ -344,6 +344,9 @@ struct run_outbox_entry {
      * the outcome that created the entry; the run may have been retried since. */
     int64_t ended_us;
     int64_t at_us; /* while waiting: time of the next try, 0 for at once; later: when it finished */
+    /* A follower: the round that the end has joined (agent/triggers/after); 0: none. Release 0.6.0
+     * drops this member, so it is written only when no member runs that release. */
+    uint64_t round;
     uint32_t place;
     uint16_t attempt;
     uint16_t user_retries;
@@ -358,7 +361,7 @@ struct run_outbox_entry {
     uint8_t end;                 /* enum run_state */
     union {                      /* stored as "tries" */
         uint8_t tries;           /* a call-back */
-        uint8_t completes_round; /* a follower: this end was the last that its round awaited */
+        uint8_t completes_round; /* by 0.6.0: this end was the last that its round awaited */
         uint8_t started_steps;   /* RUN_OUTBOX_AFTER, without joins; stays at UINT8_MAX */
         /* A pipeline: 0 unless a cancel was requested, else 1 plus the length of the caller's
          * prefix, with which the root's job begins. */
@@ -523,7 +526,7 @@ struct run_missed {
 };
 
 enum { RUN_INPUTS_MAX = 16 };
-/* The ends that a step has consumed. */
+/* The ends that a step, or the run of a round, has consumed. */
 struct run_inputs {
     struct ulid runs[RUN_INPUTS_MAX];
     uint32_t len;     /* 0: not recorded, as by release 0.5.0 and for a batch's `then` */

@@ -70,7 +70,7 @@ static void w_cause(struct buf *out, const struct run_cause *c, enum without wit
         json_kv_cstr(&w, "origin", c->step.origin);
         json_kv_u64(&w, "after", c->step.after);
     }
-    if (!ulid_is_zero(c->step.root) && c->step.inputs.len != 0 && without < WITHOUT_INPUTS) {
+    if (c->step.inputs.len != 0 && without < WITHOUT_INPUTS) {
         write_inputs(&w, &c->step.inputs);
     }
     w_text(&w, "trigger", c->trigger);
@@ -202,9 +202,8 @@ struct run_stored_cause run_read_cause(const struct run *r)
     };
 
     (void)ulid_parse(json_slice(v, "run"), &c.run);
-    if (parse_root(r, &c.step.root)) {
-        read_step(v, &c.step);
-    }
+    (void)parse_root(r, &c.step.root);
+    read_step(v, &c.step);
     return c;
 }
 

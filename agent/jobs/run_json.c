@@ -291,6 +291,7 @@ static const struct fields_row outbox_entry_fields[] = {
     ENTRY(at_us, INT, .flags = FIELDS_OMIT),
     ENTRY(tries, UINT, .flags = FIELDS_OMIT),
     ENTRY(status, UINT, .flags = FIELDS_OMIT),
+    ENTRY(round, UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 
