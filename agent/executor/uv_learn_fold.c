@@ -2,8 +2,8 @@
  * Folds the profile rows of departed nodes (routing/fold.h), and removes them from the table.
  *
  * The active full member with the lowest id writes the folds. Two nodes may do so at once, and the
- * table then keeps the later write. So a node that sees its fold replaced by a fold that lacks
- * something writes the merge of both. Each node drops the rows that its folds contain.
+ * table then keeps the merge of both (table_keep_joined()). Each node drops the rows that its folds
+ * contain.
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -126,21 +126,17 @@ static bool merge_folds(const struct table_row_view *row, const struct table_row
         !route_fold_merge(&merged, &replaced)) {
         return false;
     }
+    CODE_PROBE(learn_folds_merged);
     route_fold_encode(&merged, out);
-    return buf_error(out) == 0;
+    return true;
 }
 
 static void on_fold_row(void *arg, const struct table_row_view *row,
                         const struct table_row_view *old)
 {
     struct folding *x = arg;
-    AUTO_BUF struct buf merged = BUF_INIT(ROUTE_FOLD_VALUE_MAX);
 
-    if (row != NULL && old != NULL && merge_folds(row, old, &merged)) {
-        CODE_PROBE(learn_folds_merged);
-        take_fold(x, row->key, buf_str(&merged));
-        write_fold(x->node, row->key, buf_str(&merged));
-    } else if (row != NULL) {
+    if (row != NULL) {
         take_fold(x, row->key, row->value);
     } else if (sys_wall_us() / 1000 - old->written_ms < life_ms / 2) {
         write_fold(x->node, old->key, old->value); /* the node that deleted it had an older fold */
@@ -278,6 +274,7 @@ int learn_start_folding(struct node *n, struct route_learn *model)
         take_fold(x, row.key, row.value);
     }
     scope_timer_start(&n->scope, &x->fold_timer, FOLD_MS, FOLD_MS, fold_departed_rows, x);
+    table_keep_joined(n->table, TABLE_FOLD, merge_folds);
     const int rc = table_watch(n->table, &n->scope, TABLE_FOLD, on_fold_row, x);
     return rc != 0 ? rc : table_watch(n->table, &n->scope, TABLE_PROFILE, on_profile_row, x);
 }

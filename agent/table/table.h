@@ -43,7 +43,8 @@
 #include "common/err.h"
 #include "common/str.h"
 
-/* These numbers appear on the wire and on disk: never reuse one. */
+/* These numbers appear on the wire and on disk: never reuse one. Release 0.6.0 refuses a whole
+ * message that has a type above 31, so such a type is written only when no member runs 0.6.0. */
 enum table_type {
     TABLE_CAPABILITY = 1, /* node-owned: the node's facts and capabilities */
     TABLE_LOAD = 2,       /* node-owned: free slots, queue, wait; changes all the time */
@@ -75,7 +76,7 @@ enum table_type {
 };
 
 enum {
-    TABLE_TYPES = 32,            /* type numbers are below this */
+    TABLE_TYPES = 64,            /* type numbers are below this */
     TABLE_NAME_MAX = 128,        /* bytes of a node's name */
     TABLE_KEY_MAX = 255,         /* bytes of a key; may be empty */
     TABLE_DIRECT_MAX = 1300,     /* largest message that is sent as a datagram */
@@ -339,6 +340,9 @@ struct table_comparison table_read_comparison(const struct table *t, struct str 
 /* Returns how far this machine's clock is behind the majority of the members (negative: ahead), or
  * 0 if the difference is within skew_max_ms. The table uses the majority's time. */
 int64_t table_clock_off_ms(const struct table *t);
+/* Returns what to add to this machine's clock to get the time of the live member whose clock is
+ * furthest ahead, within skew_max_ms. All nodes agree on that time, up to a message's delay. */
+int64_t table_clock_lead_ms(const struct table *t);
 /* Returns when the next TABLE_EV_TICK is due, on now_ms's clock. */
 uint64_t table_deadline_ms(const struct table *t);
 

@@ -161,6 +161,19 @@ int64_t table_clock_off_ms(const struct table *t)
     return t->off_ms;
 }
 
+int64_t table_clock_lead_ms(const struct table *t)
+{
+    int64_t lead_ms = t->off_ms;
+
+    for (size_t i = 0; i < t->up_len; i++) {
+        const struct table_peer *p = t->up[i];
+        if (p->said && p->off_ms > lead_ms && is_near(t, p->off_ms, t->off_ms)) {
+            lead_ms = p->off_ms;
+        }
+    }
+    return lead_ms;
+}
+
 /* Are most clocks, including this machine's, about off_ms ahead of this machine's? */
 static bool has_majority(const struct table *t, int64_t off_ms)
 {

@@ -284,6 +284,17 @@ static void keep(struct table_shell *s, const struct table_record *r, uint64_t s
 
 /* --- effects --- */
 
+static void restore_lost_write(struct table_shell *s, const struct table_effect *fx)
+{
+    if (!fx->has_row || !fx->has_old || s->joins[fx->row.type] == NULL) {
+        return;
+    }
+    AUTO_BUF struct buf joined = BUF_INIT(table_type_info(fx->row.type)->value_max);
+    if (s->joins[fx->row.type](&fx->row, &fx->old, &joined) && buf_error(&joined) == 0) {
+        (void)table_write(s, fx->row.type, fx->row.key, buf_str(&joined), NULL, NULL, NULL);
+    }
+}
+
 static void notify_watches(struct table_shell *s, const struct table_effect *fx)
 {
     const struct table_row_view *row = fx->has_row ? &fx->row : NULL;
@@ -352,6 +363,7 @@ static void carry_out(struct table_shell *s, const struct table_effects *fx)
             break;
         case TABLE_FX_CHANGED:
         default:
+            restore_lost_write(s, &fx->v[i]);
             notify_watches(s, &fx->v[i]);
             break;
         }
@@ -655,6 +667,12 @@ int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table
     }
     s->watches[s->watches_len++] = (struct table_watcher){ scope, type, fn, arg };
     return 0;
+}
+
+void table_keep_joined(struct table_shell *s, unsigned type, table_join_fn *join)
+{
+    REQUIRE(table_type_info(type)->ownership == TABLE_OF_CLUSTER && s->joins[type] == NULL);
+    s->joins[type] = join;
 }
 
 const struct table *table_core(const struct table_shell *s)

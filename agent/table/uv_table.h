@@ -99,6 +99,13 @@ typedef void table_watch_fn(void *arg, const struct table_row_view *row,
  * NULL, or a root scope that outlives the table. -ENOBUFS: there are already 64 watches. */
 int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table_watch_fn *fn,
                 void *arg);
+/* Appends the join of two values of one row to `out`, and returns true if `row` lacks something of
+ * `old`. A join must be commutative, associative and idempotent. */
+typedef bool table_join_fn(const struct table_row_view *row, const struct table_row_view *old,
+                           struct buf *out);
+/* Makes rows of this cluster-owned type lose no write: whenever a row lacks something of the value
+ * that it has replaced, this node writes the join. A delete still wins. A type has one join. */
+void table_keep_joined(struct table_shell *s, unsigned type, table_join_fn *join);
 /* A watch callback that acts on a changed row asynchronously calls these before and after that
  * work, so that the row is not acknowledged to the node that wrote it too early. Such operations
  * must end in the order in which they began. */

@@ -75,6 +75,7 @@ struct table_shell {
     void *send_arg;
     struct table_watcher watches[TABLE_WATCHES_MAX];
     size_t watches_len;
+    table_join_fn *joins[TABLE_TYPES];
     bool telling; /* effects are being carried out: writes wait in `later` */
     bool catching_up;
     bool clock_is_off; /* a warning about the clock was logged */

@@ -331,6 +331,37 @@ TEST(write_inside_a_watch)
     clean(f);
 }
 
+/* The values are sets of the letters a to c. */
+static bool unite_letters(const struct table_row_view *row, const struct table_row_view *old,
+                          struct buf *out)
+{
+    for (char c = 'a'; c <= 'c'; c++) {
+        if (str_find(row->value, c) >= 0 || str_find(old->value, c) >= 0) {
+            (void)buf_addc(out, c);
+        }
+    }
+    return out->len > row->value.n;
+}
+
+TEST(a_row_with_a_join_loses_no_concurrent_write)
+{
+    static const char *const letters[] = { "a", "b", "c" };
+    struct fixture *f = make();
+
+    for (size_t i = 0; i < 3; i++) {
+        start(f, i);
+        table_keep_joined(f->s[i], TABLE_JOB, unite_letters);
+        write_job(f, i, "set", letters[i]);
+    }
+    introduce(f, 0, 1);
+    introduce(f, 1, 2);
+    introduce(f, 0, 2);
+    for (size_t i = 0; i < 3; i++) {
+        assert_true(wait_for(f, i, "set", "abc"));
+    }
+    clean(f);
+}
+
 TEST(watch)
 {
     struct fixture *f = make();
