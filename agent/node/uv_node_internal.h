@@ -97,13 +97,15 @@ void node_import_start(struct node *n, void (*done)(void *node));
 
 struct node_end {
     int64_t ended_us;
+    int64_t stamp_us;        /* orders the ends: the end's time by the shared table's clock */
     int64_t planned_us;      /* the time of a schedule that the run was for; 0: none */
     char run[ULID_TEXT_CAP]; /* the failed run; "" for a success */
     char how[36];            /* "failed with exit 3" */
     bool is_new;             /* it has just happened, so it supersedes an end in the future */
 };
-struct node_end node_end_from_run(const struct run *run);
-bool node_end_supersedes(const struct node_end *end, const struct node_end *other);
+struct node_end node_end_from_run(const struct node *n, const struct run *run, bool is_new);
+bool node_end_supersedes(const struct node *n, const struct node_end *end,
+                         const struct node_end *other);
 /* Writes the job's row if `end` changes what the row says. Returns whether it tried to write. */
 bool node_end_publish(struct node *n, const char *job, const struct node_end *end);
 /* Returns the job whose end a TABLE_FIRED row holds, or "" for any other row. */

@@ -4,12 +4,14 @@
  * A node writes the row when it knows a later end than the row has, unless both are successes. No
  * row counts as a success, so a job that never fails causes no write. Each node compares again
  * when the row changes (uv_success.c), so the latest end wins even if two nodes write at once.
+ * Ends are ordered by the shared table's clock, since two machines' clocks may differ by a minute.
  * A success for another past time of a schedule, as in a backfill, does not replace a failure.
  * The row of a success has the failure before it as "former".
  * The rows are TABLE_FIRED rows, so they are deleted with their job.
  */
 #include <stdio.h>
 
+#include "agent/cluster/uv_cluster.h"
 #include "agent/node/uv_node_internal.h"
 #include "agent/runs/retention/uv_delete.h"
 #include "agent/triggers/uv_rows.h"
@@ -21,10 +23,17 @@ enum {
 };
 #define SUFFIX "/end"
 
-struct node_end node_end_from_run(const struct run *run)
+/* Only a new end is known to be dated by this machine. Any other keeps its time, which is never
+ * ahead of the table's. A node of 0.6.0 compares the ends' own times, and would write back. */
+struct node_end node_end_from_run(const struct node *n, const struct run *run, bool is_new)
 {
-    struct node_end end = { .ended_us = run->ended_us };
+    struct node_end end = { .ended_us = run->ended_us,
+                            .stamp_us = run->ended_us,
+                            .is_new = is_new };
 
+    if (is_new && cluster_supports_protocol(n, PROTOCOL_0_7)) {
+        end.stamp_us += table_clock_lead_ms(table_core(n->table)) * 1000;
+    }
     if (run->trigger == RUN_TRIGGER_SCHEDULE || run->trigger == RUN_TRIGGER_AFTER) {
         end.planned_us = run->scheduled_us;
     }
@@ -52,15 +61,17 @@ static bool is_failure(const struct node_end *end)
     return end->run[0] != '\0';
 }
 
-bool node_end_supersedes(const struct node_end *end, const struct node_end *other)
+bool node_end_supersedes(const struct node *n, const struct node_end *end,
+                         const struct node_end *other)
 {
-    const int64_t limit_us = sys_wall_us() + AHEAD_US;
+    const int64_t limit_us =
+        sys_wall_us() + table_clock_off_ms(table_core(n->table)) * 1000 + AHEAD_US;
 
-    if (end->ended_us > limit_us || other->ended_us > limit_us) {
+    if (end->stamp_us > limit_us || other->stamp_us > limit_us) {
         return end->is_new;
     }
-    return end->ended_us > other->ended_us ||
-           (end->ended_us == other->ended_us && is_failure(end) && !is_failure(other));
+    return end->stamp_us > other->stamp_us ||
+           (end->stamp_us == other->stamp_us && is_failure(end) && !is_failure(other));
 }
 
 /* Whether `end` is a success that leaves the work of `failure` undone: it is for another planned
@@ -69,7 +80,7 @@ static bool leaves_failure_open(const struct node_end *end, const struct node_en
 {
     return !is_failure(end) && failure->planned_us != 0 && end->planned_us != 0 &&
            end->planned_us != failure->planned_us && end->planned_us < failure->ended_us &&
-           failure->ended_us <= end->ended_us; /* or else the failure's clock was wrong */
+           failure->stamp_us <= end->stamp_us; /* or else the failure's clock was wrong */
 }
 
 struct str node_end_parse_key(struct str key)
@@ -87,6 +98,8 @@ static struct node_end parse_row(struct str value, bool is_former)
     if (json_parse(value.p, value.n, NULL, &doc, NULL) == 0) {
         const struct json *v = is_former ? json_get(json_root(doc), "former") : json_root(doc);
         (void)json_int(json_get(v, "ended_us"), &end.ended_us);
+        end.stamp_us = end.ended_us;
+        (void)json_int(json_get(v, "stamp_us"), &end.stamp_us);
         (void)json_int(json_get(v, "planned_us"), &end.planned_us);
         (void)str_copy(end.run, sizeof end.run, str_of(json_text(v, "run")));
         (void)str_copy(end.how, sizeof end.how, str_of(json_text(v, "how")));
@@ -122,12 +135,13 @@ bool node_end_publish(struct node *n, const char *job, const struct node_end *en
     if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), &row)) {
         published = parse_row(row.value, false);
     }
-    if ((!is_failure(end) && !is_failure(&published)) || !node_end_supersedes(end, &published) ||
+    if ((!is_failure(end) && !is_failure(&published)) || !node_end_supersedes(n, end, &published) ||
         leaves_failure_open(end, &published) || !is_registered(n, str_of(job))) {
         return false;
     }
     json_w_begin(&w, &value);
     write_end(&w, end);
+    json_kv_int(&w, "stamp_us", end->stamp_us);
     if (!is_failure(end)) {
         json_kv_obj(&w, "former");
         write_end(&w, &published);

@@ -109,8 +109,7 @@ static void record_end(struct node *n, const struct run *run, bool is_new)
         run->state == RUN_CANCELLED || run->reason == RUN_REASON_MISSED) {
         return;
     }
-    struct node_end end = node_end_from_run(run);
-    end.is_new = is_new;
+    const struct node_end end = node_end_from_run(n, run, is_new);
     if (s == NULL) {
         if (may_write) { /* a job beyond JOBS_MAX */
             (void)node_end_publish(n, run->job, &end);
@@ -123,7 +122,7 @@ static void record_end(struct node *n, const struct run *run, bool is_new)
     if (run->state == RUN_SUCCEEDED && !run_is_batch(run) && run->ended_us > s->ended_us) {
         s->ended_us = run->ended_us;
     }
-    if (!node_end_supersedes(&end, &s->last)) {
+    if (!node_end_supersedes(n, &end, &s->last)) {
         return;
     }
     if (s->last.is_new && s->last.run[0] != '\0' && run->state == RUN_SUCCEEDED) {
