@@ -376,6 +376,11 @@ static unsigned get_flags_valid_while_absent(const struct lease *l, const struct
     const struct lease_link *link = e->link;
     const bool never_heard = e->why.verdict == LEASE_GRANTED && !list_empty(&e->untold);
 
+    /* A firing's permit stands for no run yet. If the member has submitted one, that run has a
+     * ticket of its own, and its attempts take turns with those of later runs. */
+    if (e->permit->id.attempt == 0 && e->why.verdict == LEASE_GRANTED) {
+        return 0;
+    }
     if (l->now_ms >= link->absent_ms + l->cfg.lease_ms) {
         CODE_PROBE(lease_of_absent_member_expired);
         return LEASE_LINE_STARTED | LEASE_LINE_HERE;

@@ -543,6 +543,29 @@ TEST(a_run_is_replaced_although_its_owner_restarts_before_the_cancel_is_stored)
     end();
 }
 
+TEST(a_firing_at_a_node_that_has_died_is_no_overlap_but_its_run_is)
+{
+    for (int has_run = 0; has_run < 2; has_run++) {
+        begin(1, (struct lease_limit){ 0 });
+        const size_t dead = lease_get_coordinator(w.nodes[0], &w.jobs[0]) % NODES;
+        const size_t next = (dead + 1) % NODES;
+        const struct lease_use first = make_overlap_use(1);
+        const struct lease_use second = make_overlap_use(2);
+        assert_int_equal(lease_request_permit(w.nodes[dead], &first, 0, 0), 0);
+        pass(2000);
+        if (has_run) {
+            (void)hold_scheduled_run();
+        }
+        split(1U << dead);
+        pass(NOTICE_MS + 4000);
+        assert_int_equal(lease_request_permit(w.nodes[next], &second, 0, 0), 0);
+        pass(2000);
+        assert_int_equal(lease_get_wait_reason(w.nodes[next], second.id, "job-0").verdict,
+                         has_run ? LEASE_KEY_CONCURRENCY : LEASE_GRANTED);
+        end();
+    }
+}
+
 TEST(each_firing_repeats_a_cancel_that_had_no_effect)
 {
     begin(1, (struct lease_limit){ 0 });
