@@ -73,7 +73,7 @@ HOT := $(wildcard $(patsubst %,%.c, \
 	$(addprefix agent/table/table_,incarnation push recount rows stream sync types wire write) \
 	agent/table/table agent/table/uv_table \
 	$(addprefix tests/,lib/calls lib/explorer lib/sharing_world_cpu lib/virtual_loop lib/virtual_recount sim/route_sim \
-		sim/route_sim_pools unit/models/test_keys_model unit/test_http_server unit/test_image_fetch unit/test_job_sim)))
+		sim/route_sim_pools unit/models/* unit/test_http_server unit/test_image_fetch unit/test_job_sim)))
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))
 # These files parse no input, so libFuzzer's coverage counters would only slow them down.
 WITHOUT_COVERAGE := tests/unit/% tests/lib/% tests/sim/% %_recount common/heap common/map common/mem \

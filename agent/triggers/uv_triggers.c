@@ -389,7 +389,6 @@ void triggers_load(struct node *n)
 {
     if (table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_on_schedule_row_changed, n) !=
             0 ||
-        table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_on_fan_in_row_changed, n) != 0 ||
         table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row_changed, n) != 0) {
         base_out_of_memory("a watch of the table");
     }

@@ -8,7 +8,7 @@
  *   uv_unparsable.c              sensors whose condition cannot be applied to their messages
  *   uv_deliveries.c              the log of incoming web hooks and their results
  *   uv_arrivals.c                turns a web hook into a run, without duplicates
- *   uv_schedules.c, uv_hooks.c (hooks and events), uv_sensors.c, uv_after.c, uv_fan.c
+ *   uv_schedules.c, uv_hooks.c (hooks and events), uv_sensors.c, uv_after.c
  *                                the kinds of triggers (kind.h)
  *   uv_triggers.c                the table of kinds; loading documents; startup and shutdown
  */
@@ -26,6 +26,7 @@
 #include "agent/triggers/identity.h"
 #include "agent/triggers/kind.h"
 #include "agent/triggers/options.h"
+#include "agent/triggers/schedules/zone.h"
 #include "agent/triggers/uv_rows.h"
 #include "agent/triggers/uv_triggers.h"
 #include "common/log.h"
@@ -80,12 +81,11 @@ struct triggers {
     void *own[TRIGGER_KINDS_LEN]; /* each kind's per-node state */
     uint64_t walks;
     struct pipelines *pipelines;
+    struct triggers_waiting *waiting;     /* see after/uv_waiting.c */
     bool is_loading_pipelines;            /* those that were running when the node started */
     struct deliveries_adopting *adopting; /* see uv_deliveries_run.c; NULL: idle */
     struct scope_timer timer;             /* retries loading the job documents */
     bool loaded;                          /* all job documents are loaded */
-    /* this node is writing a row of a fan-in, so its own watch skips the change */
-    bool recording;
     struct triggers_row_usage row_usages[TRIGGERS_ROW_USAGES];
 };
 
@@ -218,10 +218,14 @@ void triggers_reload_time_zones(struct node *n);
 uint64_t triggers_count_past_occurrences(const struct node *n, const char *job,
                                          const struct trigger_schedule *s, int64_t until_us);
 
-/* Watchers of TABLE_SCHEDULE, with the node as arg. The first handles schedules' last firings
- * ("JOB/SCHEDULE"). The second handles the ended runs that an `after` trigger with several jobs has
- * counted ("JOB/after:…"). */
-table_watch_fn triggers_on_schedule_row_changed, triggers_on_fan_in_row_changed;
+/* Returns the zone with this name, or else UTC, and then logs an error that names the job. */
+const struct trigger_zone *triggers_find_zone_or_utc(const char *job, const char *name);
+/* Has the schedule fired, missed or skipped this planned time, as far as this node knows? */
+bool triggers_is_schedule_past(const struct node *n, const char *job,
+                               const struct trigger_schedule *s, int64_t planned_us);
+
+/* Watches TABLE_SCHEDULE for schedules' last firings ("JOB/SCHEDULE"), with the node as arg. */
+table_watch_fn triggers_on_schedule_row_changed;
 enum { TRIGGERS_AFTER_ENTRIES_MAX = RUN_OUTBOX_FOLLOWERS_MAX + 2 };
 /* Fills in the outbox entries for the jobs that follow a run that has just ended. Returns their
  * number. */
@@ -249,14 +253,6 @@ bool triggers_take_turn(struct node *n, struct ulid root);
 bool triggers_has_pipeline_overlap_rule(const struct node *n, struct ulid run);
 /* See runs_above.is_output_taken. */
 bool triggers_has_follower_reading_output(const struct node *n, const char *job, bool files);
-/* Writes a row of a fan-in (an `after` trigger that waits for several jobs). Fan-in jobs queued
- * from now on start only when the row is durable: otherwise, after a power cut, the runs that
- * started such a job could be counted again for its next start. */
-int triggers_write_fan_in_row(struct node *n, struct str key, struct str value, struct err *e);
-
-/* -- uv_fan.c --
- * A "fan-in" is an `after` trigger that waits for several jobs. In each "round" it counts one ended
- * run (an "end") of each of those jobs, and then starts its own job. */
 
 enum { TRIGGERS_KEY_CAP = 128 };
 /* Pairs the end of a run with one `after` trigger that waits for it. */
@@ -274,43 +270,6 @@ struct triggers_follower {
  * caller has set run, attempt, user_retries and end. */
 void triggers_fill_follower_identity(const struct trigger_entry *x, size_t place, const char *prior,
                                      struct triggers_follower *f);
-
-enum triggers_fan_verdict {
-    TRIGGERS_FAN_COUNTED, /* the run is counted; other jobs have yet to end */
-    /* Not counted: another run of the same job is counted already, or the fan-in has already fired
-     * for this run. */
-    TRIGGERS_FAN_SURPLUS,
-    TRIGGERS_FAN_START, /* all jobs have ended: start the job with idempotency key f->key */
-};
-/* Counts the ended run f->run for the fan-in that waits for it. earlier: an earlier agent process
- * or another node may have counted it already. */
-enum triggers_fan_verdict triggers_record_fan_in_run_end(struct node *n,
-                                                         const struct trigger_entry *x,
-                                                         struct triggers_follower *f, bool earlier);
-/* Sets the idempotency key f->key for an ended run that is already known to be the last one that
- * its fan-in waited for. */
-void triggers_set_fan_in_idempotency_key(struct node *n, const struct trigger_entry *x,
-                                         struct triggers_follower *f);
-/* Is the ended run f->run among those that the fan-in has counted since it last fired? */
-bool triggers_is_run_in_pending_fan_in(const struct node *n, const struct trigger_entry *x,
-                                       const struct triggers_follower *f);
-/* The same, for this round or a past one. */
-bool triggers_has_fan_in_seen_run(const struct node *n, const struct trigger_entry *x,
-                                  const struct triggers_follower *f);
-/* Returns a bit for each of the trigger's jobs that the current round has counted. */
-uint64_t triggers_get_fan_in_ended_jobs(const struct node *n, const struct trigger_entry *x,
-                                        size_t place);
-/* Finds the job and place for a row key "JOB/after:PLACE:…". Returns NULL if the row
- * belongs to no fan-in. */
-const struct trigger_entry *triggers_find_fan_in_by_row_key(const struct node *n, struct str key,
-                                                            size_t *ret_place);
-/* Returns true if all jobs of the fan-in have ended and this node wrote the row of the latest of
- * those runs. It has then marked the runs as used, and the caller must start the job that *ret
- * describes. */
-bool triggers_try_complete_fan_in(struct node *n, const struct trigger_entry *x, size_t place,
-                                  struct triggers_follower *ret);
-/* Removes the rows of a fan-in that no longer exists. */
-void triggers_delete_fan_in_rows(struct node *n, const struct trigger_entry *x, size_t place);
 
 /* -- uv_refused.c -- */
 /* Publishes why the run of the schedule with this id was refused. NULL removes the reason. */

@@ -148,27 +148,27 @@ def test_a_fan_in_whose_rows_a_kill_took_counts_no_earlier_end_again(busy, order
 
 
 def noted_starts(node):
-    """How many entries say that their end has completed a fan-in, whose start still waits."""
+    """How many entries say which round of a fan-in their end has joined, and still wait."""
     with sqlite3.connect(f"file:{node.data}/db/agent.db?mode=ro", uri=True) as db:
-        return sum(entry.get("tries", 0) for record, in
+        return sum("round" in entry and entry["state"] == "waiting" for record, in
                    db.execute("SELECT record FROM run WHERE outbox = 2")
                    for entry in json.loads(record)["outbox"]["entries"])
 
 
 def test_rounds_of_a_fan_in_that_wait_for_their_start_outlive_a_restart(busy):
-    """Each round replaces the rows of the round before it."""
+    """There are more rounds than rows, so the last replace the rows of the first."""
     for name in ("left", "right"):
         put(busy, name, "true")
     put(busy, "both", "true", triggers={"after": [{"jobs": ["left", "right"]}]})
     put(busy, "too", "true", triggers={"after": [{"job": "left"}]})
     busy.cli("pause", "both")
     busy.cli("quota", "set", "both", "--queued", "1")
-    for _ in range(4):
+    for _ in range(20):
         run_through(busy, "left")
         run_through(busy, "right")
     counted = run_through(busy, "left")
-    ended_runs(busy, "too", 5)
-    wait_for(lambda: noted_starts(busy) == 3)
+    ended_runs(busy, "too", 21)
+    wait_for(lambda: noted_starts(busy) == 2 * 19 + 1)
     busy.stop()
     with sqlite3.connect(busy.data / "db" / "agent.db") as db:
         db.execute("DELETE FROM request_key")  # as a day later
@@ -177,7 +177,7 @@ def test_rounds_of_a_fan_in_that_wait_for_their_start_outlive_a_restart(busy):
     busy.cli("quota", "rm", "both")
     busy.cli("resume", "both")
     wait_for(lambda: open_outboxes(busy) == [counted])
-    assert (len(runs_of(busy, "both")), len(runs_of(busy, "too"))) == (4, 5)
+    assert (len(runs_of(busy, "both")), len(runs_of(busy, "too"))) == (20, 21)
 
 
 def test_each_end_of_a_run_that_a_user_retries_is_followed(busy):

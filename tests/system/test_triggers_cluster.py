@@ -239,17 +239,16 @@ def test_a_fan_in_over_several_nodes(own_cluster):  # noqa: F811
         ids = {i for node in c if node.process.poll() is None for i in ended_on(node, "both")}
         return ids if len(ids) >= n else None
 
-    def heard(node, n):
-        rows = node.http("GET", "/v1/table?type=schedule&limit=100").json()["rows"]
-        return len([r for r in rows if r["key"].startswith("both/after:0:")]) >= n
+    def awaited(node):
+        return node.http("GET", "/v1/triggers?job=both").json()["triggers"][0]["awaited"]
     end(a, "left")
-    wait_for(lambda: heard(b, 1))
+    wait_for(lambda: awaited(b) == ["right"])
     a.kill()
     end(b, "right")
     wait_for(lambda: started(1), 30)
     # It is back: what it counted then is over, and the next round begins.
     a.start()
-    wait_for(lambda: heard(a, 3))
+    wait_for(lambda: awaited(a) == ["left", "right"])
     end(g, "right")
     time.sleep(2)
     assert len(started(1)) == 1

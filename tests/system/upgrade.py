@@ -629,6 +629,45 @@ def test_a_step_is_refused_until_the_previous_release_is_gone(make_node, node_wi
     wait_until("the step is accepted", lambda: new.http("POST", "/v1/runs", step).status == 202)
 
 
+def test_rounds_go_on_through_an_upgrade(make_node, image_tar):
+    """The previous release begins the first round and the last. Each round has ends of both."""
+    def end(node, job):
+        node.wait_run(trigger(node, job))
+
+    def await_awaited(*jobs):
+        wait_until(f"the round awaits {jobs}", lambda: all(
+            list_triggers(node, "z")[0]["awaited"] == list(jobs) for node in nodes))
+
+    def upgrade(node):
+        leave(node)
+        node.binary = AGENT
+        node.start()
+        await_formed(nodes)
+
+    a = node_of(PREVIOUS, make_node, node__name="a")
+    b = node_of(PREVIOUS, make_node, node__name="b", gossip__join=a.settings["gossip.listen"])
+    nodes = [a, b]
+    await_formed(nodes)
+    a.cli("push", image_tar)
+    for job in "xy":
+        put(a, job, "true")
+    put(a, "z", "true", triggers={"after": [{"job": ["x", "y"]}]})
+    rounds = [(b, b, a), (b, None, a), (a, None, b), (a, a, b), (a, None, b)]
+    for count, (first, upgraded, second) in enumerate(rounds, 1):
+        end(first, "x")
+        await_awaited("y")
+        end(second, "x")
+        wait_until("it is skipped", lambda n=count: list_triggers(a, "z")[0]["skipped"] == n)
+        if upgraded:
+            upgrade(upgraded)
+        end(second, "y")
+        ended_runs(a, "z", count)
+        await_awaited("x", "y")
+    wait_until("the ends are used", lambda: not any(map(faults.open_outboxes, nodes)))
+    assert ["inputs" in r["cause"] for r in runs_of(a, "z")] == [True] * 2 + [False] * 3
+    assert list_triggers(b, "z")[0]["skipped"] == len(rounds)
+
+
 def test_only_a_disk_that_this_release_was_given_is_a_limit(make_node, node_with_image):
     small = {"sandbox__disk_bytes": "8MiB", "node__disk": "400MiB"}
     old = node_of(PREVIOUS, make_node, node__name="old", **small)

@@ -17,11 +17,6 @@ static struct trigger_after after(enum trigger_after_on on, const char *a, const
     return x;
 }
 
-static struct ulid run(uint8_t n)
-{
-    return (struct ulid){ { n } };
-}
-
 TEST(ends_that_it_wants)
 {
     const struct trigger_after good = after(TRIGGER_AFTER_SUCCEEDED, "a", "b", NULL);
@@ -41,26 +36,13 @@ TEST(ends_that_it_wants)
     assert_false(trigger_after_matches_outcome(&bad, "a", TRIGGER_AFTER_MISSED));
 }
 
-TEST(a_fan_in_counts_each_job_once)
+TEST(a_job_that_is_named_twice_has_one_row)
 {
-    const struct trigger_after x = after(TRIGGER_AFTER_ENDED, "a", "b", "c");
-    struct trigger_after_count n = { 0 };
+    const struct trigger_after x = after(TRIGGER_AFTER_ENDED, "a", "b", "a");
 
-    for (uint8_t round = 0; round < 30; round += 10) {
-        assert_int_equal(trigger_after_record_run_end(&x, "a", run(round), &n),
-                         TRIGGER_AFTER_COUNTED);
-        assert_int_equal(trigger_after_record_run_end(&x, "a", run(round), &n),
-                         TRIGGER_AFTER_COUNTED);
-        assert_int_equal(trigger_after_record_run_end(&x, "a", run(round + 1), &n),
-                         TRIGGER_AFTER_AGAIN);
-        assert_int_equal(trigger_after_record_run_end(&x, "c", run(round + 2), &n),
-                         TRIGGER_AFTER_COUNTED);
-        assert_int_equal(trigger_after_record_run_end(&x, "b", run(round + 3), &n),
-                         TRIGGER_AFTER_ALL);
-    }
-    /* Named twice: one end is both. */
-    const struct trigger_after twice = after(TRIGGER_AFTER_ENDED, "a", "a", NULL);
-    assert_int_equal(trigger_after_record_run_end(&twice, "a", run(1), &n), TRIGGER_AFTER_ALL);
+    assert_int_equal(trigger_after_find_row(&x, "b"), 1);
+    assert_int_equal(trigger_after_find_row(&x, "c"), 3);
+    assert_int_equal(trigger_after_list_rows(&x), 3);
 }
 
 TEST(what_counts_for_another_document)

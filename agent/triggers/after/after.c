@@ -2,26 +2,33 @@
 
 #include <string.h>
 
-_Static_assert(TRIGGER_AFTER_JOBS_MAX < 64, "one bit for each job of a fan-in");
+_Static_assert(TRIGGER_AFTER_JOBS_MAX < 32, "one bit for each job of a fan-in");
 
-/* Returns the bits of the job's positions in a->jobs. A document may name a job twice. */
-static uint64_t get_job_index_mask(const struct trigger_after *a, const char *job)
+size_t trigger_after_find_row(const struct trigger_after *a, const char *job)
 {
-    uint64_t bits = 0;
+    size_t row = 0;
+
+    while (row < a->jobs_len && strcmp(trigger_after_get_job(a, row), job) != 0) {
+        row++;
+    }
+    return row;
+}
+
+uint32_t trigger_after_list_rows(const struct trigger_after *a)
+{
+    uint32_t rows = 0;
 
     for (size_t k = 0; k < a->jobs_len; k++) {
-        if (strcmp(a->jobs[k], job) == 0) {
-            bits |= UINT64_C(1) << k;
-        }
+        rows |= 1U << trigger_after_find_row(a, a->jobs[k]);
     }
-    return bits;
+    return rows;
 }
 
 bool trigger_after_matches_outcome(const struct trigger_after *a, const char *job,
                                    enum trigger_after_on end)
 {
     return (a->on == end || (a->on == TRIGGER_AFTER_ENDED && end != TRIGGER_AFTER_MISSED)) &&
-           get_job_index_mask(a, job) != 0;
+           trigger_after_find_row(a, job) < a->jobs_len;
 }
 
 const struct trigger_after *trigger_after_find_by_position(const struct trigger_set *set,
@@ -33,30 +40,6 @@ const struct trigger_after *trigger_after_find_by_position(const struct trigger_
         }
     }
     return NULL;
-}
-
-enum trigger_after_came trigger_after_record_run_end(const struct trigger_after *a, const char *job,
-                                                     struct ulid run, struct trigger_after_count *c)
-{
-    const uint64_t bits = get_job_index_mask(a, job);
-    enum trigger_after_came came = TRIGGER_AFTER_COUNTED;
-
-    for (size_t k = 0; k < a->jobs_len; k++) {
-        if ((bits & UINT64_C(1) << k) == 0) {
-            continue;
-        }
-        if ((c->seen & UINT64_C(1) << k) == 0) {
-            c->runs[k] = run;
-        } else if (!ulid_eq(c->runs[k], run)) {
-            came = TRIGGER_AFTER_AGAIN;
-        }
-    }
-    c->seen |= bits;
-    if (c->seen == (UINT64_C(1) << a->jobs_len) - 1) {
-        c->seen = 0;
-        came = TRIGGER_AFTER_ALL;
-    }
-    return came;
 }
 
 const char *trigger_after_get_job(const struct trigger_after *a, size_t row)

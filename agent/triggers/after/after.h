@@ -1,6 +1,5 @@
 /*
- * after - the logic of `after` triggers: which ends of other jobs a job waits for, and when a
- * fan-in (a trigger that waits for several jobs) has all of them. Pure.
+ * after - the logic of `after` triggers: which ends of other jobs a job waits for. Pure.
  */
 #ifndef AGENT_TRIGGERS_AFTER_AFTER_H
 #define AGENT_TRIGGERS_AFTER_AFTER_H
@@ -22,21 +21,11 @@ enum trigger_after_on trigger_after_classify_run_end(const struct run *run,
 const struct trigger_after *trigger_after_find_by_position(const struct trigger_set *set,
                                                            size_t place);
 
-/* The ended runs that a fan-in has counted since it last fired. All zeroes means none. */
-struct trigger_after_count {
-    uint64_t seen; /* bit k is set if jobs[k] has ended */
-    struct ulid runs[TRIGGER_AFTER_JOBS_MAX];
-};
-/* The result of trigger_after_record_run_end(), which counts an ended run for a fan-in. */
-enum trigger_after_came {
-    TRIGGER_AFTER_COUNTED, /* counted; other jobs have yet to end */
-    TRIGGER_AFTER_AGAIN,   /* another run of the same job is already counted */
-    TRIGGER_AFTER_ALL,     /* all jobs have ended now; the count starts afresh */
-};
-enum trigger_after_came trigger_after_record_run_end(const struct trigger_after *a, const char *job,
-                                                     struct ulid run,
-                                                     struct trigger_after_count *c);
-
+/* Returns the number under which a round has the job: its lowest value in a->rows, since a document
+ * may name a job twice. Returns a->jobs_len if the trigger does not wait for the job. */
+size_t trigger_after_find_row(const struct trigger_after *a, const char *job);
+/* Returns a bit for each of these numbers. */
+uint32_t trigger_after_list_rows(const struct trigger_after *a);
 /* Returns the job that has this value in a->rows. */
 const char *trigger_after_get_job(const struct trigger_after *a, size_t row);
 /* Do both triggers wait for the same outcome of the same jobs? Then the runs counted for one are

@@ -5,7 +5,7 @@
  *
  *   run ends, is adopted, or is found at startup ─> entry ─┬─ single: the job is submitted ─> mark
  *                                                          ├─ join: the same, if all have ended
- *                                                          └─ round: counted (uv_fan.c)
+ *                                                          └─ round: the same, when it is full
  *
  * One entry RUN_OUTBOX_AFTER stands for all jobs without an entry of their own. It is used when
  * there are too many such jobs, or when the run ends before the job documents are loaded.
@@ -18,6 +18,7 @@
 #include "agent/triggers/after/after.h"
 #include "agent/triggers/after/uv_after_payload.h"
 #include "agent/triggers/after/uv_entries.h"
+#include "agent/triggers/after/uv_fan.h"
 #include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/uv_outbox.h"
@@ -33,15 +34,11 @@ enum {
 /* The per-node state of `after` triggers. */
 struct triggers_after {
     struct node *node;
-    struct list held;    /* struct following: to be counted when the shared table has caught up */
-    struct list counted; /* struct following: counted; their fan-in waits for other jobs */
     struct list waiting; /* struct following: their fan-in's rows are not durable yet */
     struct map *entries; /* struct open_entry by its key */
     bool has_more;       /* the store has open entries that did not fit into `entries` */
     uint64_t files;      /* payload files made so far; numbers their names */
     uint64_t rows_written, rows_durable; /* counts of fan-in row writes */
-    /* a store read is checking whether this node still owns the run of the first entry of `held` */
-    bool is_checking;
     struct log_limit limit;
 };
 
@@ -67,16 +64,18 @@ struct open_entry {
 /* A pending start of a job after a run's end. It has its own scope. */
 struct following {
     struct runs_firing firing;
-    struct list link; /* in triggers_after.held, .counted or .waiting, until the firing begins */
+    struct list link; /* in triggers_after.waiting, until the firing begins */
     struct node *node;
     struct triggers_follower what;
-    struct open_entry *entry; /* NULL: the ended run is known only from a fan-in's rows */
+    struct open_entry *entry;
+    struct triggers_fan_end *fan; /* with RUN_ROLE_ROUND */
     struct query *retry; /* instead of `entry`: a user's retry of a step that lacked its input */
     enum run_outbox_role role;
     struct run_step step; /* of the new run; no root: the run is no step */
     uint64_t rows;        /* do not submit before rows_durable reaches this value */
     unsigned read_errors;
-    uint32_t awaited; /* the missing node that may have a part of the payload; 0: none */
+    uint32_t awaited;           /* the missing node that may have a part of the payload; 0: none */
+    const struct run *accepted; /* while the firing finishes: its run, or NULL */
     /* for the current try */
     struct triggers_payload *payload; /* NULL: the job gets no payload */
     const struct pipeline_view *view; /* NULL: it is not needed */
@@ -114,56 +113,32 @@ static void unref_outbox_entry(struct open_entry *x)
     }
 }
 
-static void on_fan_in_completion_stored(void *arg, const struct run *run)
+static void on_round_number_stored(void *arg, const struct run *run)
 {
     unref_outbox_entry(arg);
 }
 
-/* Records in the outbox entry that its run was the last that a fan-in waited for. A
- * delayed start needs this, because later runs may overwrite the fan-in's rows in the table. */
-static void record_fan_in_completed(struct open_entry *x)
+void triggers_record_round_number(struct open_entry *x, uint64_t round)
 {
-    if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && !x->entry.completes_round) {
-        x->entry.completes_round = true;
+    if (x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.round != round) {
+        x->entry.round = round;
         x->users++;
         triggers_update_outbox(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
-                               on_fan_in_completion_stored, x);
+                               on_round_number_stored, x);
     }
 }
 
 /* ---- starting jobs ---- */
 
-static void free_pending_start(struct following *f)
-{
-    unref_outbox_entry(f->entry);
-    list_remove(&f->link);
-    (void)scope_end(scope_of(f));
-}
-
-/* Releases the entries of `counted` whose runs the job's fan-in with this `place`
- * no longer counts. With x NULL it releases all entries of that fan-in. */
-static void unref_stale_fan_in_entries(struct node *n, const struct trigger_entry *x,
-                                       const char *job, size_t place)
-{
-    LIST_EACH_SAFE (l, &get_after_trigger_state(n)->counted) {
-        struct following *f = LIST_ITEM(l, struct following, link);
-        if (f->what.place == place && strcmp(f->what.job, job) == 0 &&
-            (x == NULL || trigger_after_find_by_position(x->set, place) == NULL ||
-             !triggers_is_run_in_pending_fan_in(n, x, &f->what))) {
-            free_pending_start(f);
-        }
-    }
-}
-
 /* Finishes a pending start, because the job has started or never will. */
 static void finish_pending_start(struct following *f)
 {
-    const struct trigger_entry *x = triggers_find_indexed_job(f->node, str_of(f->what.job));
-
-    free_pending_start(f);
-    if (f->role == RUN_ROLE_ROUND && x != NULL) {
-        unref_stale_fan_in_entries(f->node, x, f->what.job, f->what.place);
+    if (f->fan != NULL) {
+        triggers_finish_round(f->fan, f->accepted);
     }
+    unref_outbox_entry(f->entry);
+    list_remove(&f->link);
+    (void)scope_end(scope_of(f));
 }
 
 static void record_outcome_in_outbox(struct following *f, enum pipeline_outcome outcome)
@@ -214,9 +189,11 @@ static const struct trigger_after *find_after_trigger(const struct node *n,
 static void finish_firing(struct runs_firing *firing, const struct run *run)
 {
     struct following *f = (struct following *)firing;
-    const bool was_reloaded = run != NULL && f->entry != NULL && f->entry->earlier;
-    const struct trigger_after *a = was_reloaded ? find_after_trigger(f->node, &f->what) : NULL;
+    const bool may_be_skipped = f->fan != NULL || (f->entry != NULL && f->entry->earlier);
+    const struct trigger_after *a =
+        run != NULL && may_be_skipped ? find_after_trigger(f->node, &f->what) : NULL;
 
+    f->accepted = run;
     /* An earlier process may have counted a skip, and ended before it had closed the entry. */
     if (a != NULL) {
         triggers_uncount_skipped_step(f->node, &f->what, &a->common);
@@ -238,8 +215,6 @@ static void on_start_refused(struct runs_firing *firing)
     f->input_error = NULL;
     if (f->retry != NULL) {
         skip_follower_run(f, PIPELINE_NO_STEP, firing->why);
-    } else if (f->role == RUN_ROLE_ROUND) {
-        record_fan_in_completed(f->entry);
     }
 }
 
@@ -259,6 +234,12 @@ static void await_durable_skip_count(struct open_entry *x)
             x->users--;
         }
     }
+}
+
+void triggers_close_round_entry(struct open_entry *x)
+{
+    await_durable_skip_count(x);
+    unref_outbox_entry(x);
 }
 
 /* If the trigger is paused, counts the end as skipped. Only the run's owner may do so. */
@@ -318,6 +299,9 @@ static void submit_follower_run(struct following *f, const struct run *prior)
         s.scheduled_us = prior->scheduled_us;
         run_trace_onward(prior, &s.cause.trace);
     }
+    if (f->fan != NULL && f->fan->pairing.last_us != 0) {
+        s.scheduled_us = f->fan->pairing.last_us;
+    }
     if (prior != NULL && f->role != RUN_ROLE_ROUND) {
         s.inherited_labels = str_of(choose_label_source(f, prior)->labels);
     }
@@ -368,7 +352,7 @@ static void on_preceding_run_read(void *arg, int status, const struct run *run,
         runs_firing_postpone(&f->firing, "");
         return;
     }
-    /* Is the record still that of the attempt that ended? A fan-in's rows give no attempt (0). */
+    /* Is the record still that of the attempt that ended? A user's retry gives no attempt (0). */
     bool same = status == 0 && run_is_ended(run) &&
                 (f->what.attempt == 0 || f->what.attempt == run->attempt);
     submit_follower_run(f, same ? run : NULL);
@@ -440,7 +424,10 @@ static void prepare_follower_input(struct following *f, const struct trigger_aft
     if (a->jobs_len > 1 && f->role != RUN_ROLE_JOIN && triggers_payload_is_needed(a)) {
         f->input_error = "the awaited runs are not steps of one pipeline, so they cannot be joined";
     }
-    if (a->common.paused && f->entry != NULL && f->entry->earlier) {
+    if (f->fan != NULL && f->fan->error[0] != '\0') {
+        f->input_error = f->fan->error;
+    }
+    if (a->common.paused && f->entry != NULL && (f->entry->earlier || f->fan != NULL)) {
         runs_find_by_idempotency_key(n, f->firing.try_scope, str_of(f->what.key),
                                      on_idempotency_key_checked, f);
     } else if (!triggers_payload_is_needed(a) || a->common.paused || f->input_error != NULL) {
@@ -591,12 +578,15 @@ static void on_fan_in_row_stored(void *arg, int status)
     }
 }
 
-int triggers_write_fan_in_row(struct node *n, struct str key, struct str value, struct err *e)
+void triggers_write_fan_in_row(struct node *n, struct str key, struct str value)
 {
-    int rc = triggers_write_row(n, TABLE_SCHEDULE, key, value, on_fan_in_row_stored, n, e);
+    struct err e = { .code = 0 };
 
-    get_after_trigger_state(n)->rows_written += rc == 0 ? 1 : 0;
-    return rc;
+    if (triggers_write_row(n, TABLE_SCHEDULE, key, value, on_fan_in_row_stored, n, &e) == 0) {
+        get_after_trigger_state(n)->rows_written++;
+    } else if (base_may_warn(n)) {
+        log_warn("cannot store the round '%.*s': %s", STR_ARG(key), err_text(&e));
+    }
 }
 
 /* ---- processing entries ---- */
@@ -625,99 +615,59 @@ static void queue_follower_run(struct following *f)
     list_push_back(&a->waiting, &f->link);
 }
 
-static void count_run_toward_fan_in(struct following *f, const struct trigger_entry *job)
+void triggers_start_round(struct triggers_fan_end *e)
 {
-    enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
+    struct following *f = create_pending_start(e->node, &e->what, e->open);
 
-    if (f->entry->entry.kind == RUN_OUTBOX_FOLLOWER && f->entry->entry.completes_round) {
-        triggers_set_fan_in_idempotency_key(f->node, job, &f->what);
-    } else if (!triggers_has_fan_in_seen_run(f->node, job, &f->what) && count_skip_if_paused(f)) {
-        verdict = TRIGGERS_FAN_SURPLUS;
-    } else {
-        verdict = triggers_record_fan_in_run_end(f->node, job, &f->what, f->entry->earlier);
-    }
-    if (verdict == TRIGGERS_FAN_SURPLUS) {
-        await_durable_skip_count(f->entry);
-        free_pending_start(f);
-    } else if (verdict == TRIGGERS_FAN_START) {
-        queue_follower_run(f);
-    } else {
-        list_push_back(&get_after_trigger_state(f->node)->counted, &f->link);
-    }
+    memcpy(f->what.key, e->key, sizeof f->what.key);
+    f->role = RUN_ROLE_ROUND;
+    f->fan = e;
+    f->step.inputs = e->inputs;
+    queue_follower_run(f);
+    begin_ready_firings(e->node);
 }
 
-static void count_deferred_runs_for_fan_in(void *arg);
-
-static void on_deferred_run_read(void *arg, int status, const struct run *run,
-                                 const struct job *spec)
-{
-    struct following *f = arg;
-    struct triggers_after *a = get_after_trigger_state(f->node);
-    const struct trigger_after *after = find_after_trigger(f->node, &f->what);
-
-    a->is_checking = false;
-    if (!fitness_may_start_runs(a->node)) {
-        return;
-    }
-    list_remove(&f->link);
-    if (status != -ENOENT && after != NULL && after->jobs_len > 1) {
-        count_run_toward_fan_in(f, triggers_find_indexed_job(a->node, str_of(f->what.job)));
-    } else {
-        free_pending_start(f); /* another node has the run now, or the document has changed */
-    }
-    count_deferred_runs_for_fan_in(a);
-    begin_ready_firings(a->node);
-}
-
-/* Counts the ended runs in `held` for their fan-ins, one at a time and in order, once the shared
- * table has caught up. A run that has failed over meanwhile is counted by its new owner. */
-static void count_deferred_runs_for_fan_in(void *arg)
-{
-    struct triggers_after *a = arg;
-
-    if (!list_empty(&a->held) && !a->is_checking && fitness_may_start_runs(a->node)) {
-        struct following *f = LIST_ITEM(a->held.next, struct following, link);
-        a->is_checking = true;
-        base_asked(job_store_get_record(a->node->store, scope_of(f), f->what.run,
-                                        on_deferred_run_read, f));
-    }
-}
-
-/* Passes an ended run to one `after` trigger: queues its job, or counts the run for a fan-in.
- * Counting is put off while the shared table may be stale: the fan-in may have fired already. */
+/* Passes an ended run to one `after` trigger: queues its job, or adds the end to a round. */
 static void pass_ended_run_to_trigger(struct open_entry *x, const struct run *prior,
                                       const struct trigger_ref *r)
 {
     struct node *n = x->node;
-    struct triggers_after *a = get_after_trigger_state(n);
     struct triggers_follower what = { .run = x->key.run,
                                       .attempt = x->entry.attempt,
                                       .user_retries = x->entry.user_retries,
                                       .end = trigger_after_classify_run_end(prior, &x->entry) };
     const struct trigger_after *after = &r->entry->set->after[r->i];
+    const bool is_fit = trigger_after_matches_outcome(after, prior->job, what.end);
 
+    what.end = is_fit ? what.end : TRIGGER_AFTER_SUCCEEDED; /* it makes a round fail */
     triggers_fill_follower_identity(r->entry, after->place, prior->job, &what);
-    struct following *f = create_pending_start(n, &what, x);
     const struct run_step step = pipeline_make_step(prior);
     /* The trigger may have been edited since, and a RUN_OUTBOX_AFTER entry has no role. */
     const bool keeps_role =
         after->of_pipeline || (x->entry.role != RUN_ROLE_SINGLE && after->jobs_len > 1);
-    f->role = keeps_role ? (enum run_outbox_role)x->entry.role
-                         : triggers_choose_entry_role(n, step.origin, after);
-    if (f->role == RUN_ROLE_SINGLE || f->role == RUN_ROLE_JOIN) {
+    const enum run_outbox_role role = keeps_role
+                                          ? (enum run_outbox_role)x->entry.role
+                                          : triggers_choose_entry_role(n, step.origin, after);
+    if (role == RUN_ROLE_ROUND && !after->refuses_rounds) {
+        x->users++;
+        triggers_add_waiting_end(prior, &(struct triggers_fan_end){ .node = n,
+                                                                    .open = x,
+                                                                    .what = what,
+                                                                    .stored = x->entry,
+                                                                    .entry.is_unfit = !is_fit,
+                                                                    .is_reloaded = x->earlier });
+    }
+    if (role == RUN_ROLE_ROUND || !is_fit) {
+        return;
+    }
+    struct following *f = create_pending_start(n, &what, x);
+    f->role = role;
+    if (role == RUN_ROLE_SINGLE || role == RUN_ROLE_JOIN) {
         f->step = step;
         f->step.after = after->place;
         f->step.inputs.retries = x->entry.user_retries;
     }
-    if (f->role != RUN_ROLE_ROUND) {
-        queue_follower_run(f);
-    } else if (after->refuses_rounds) {
-        free_pending_start(f);
-    } else if (!list_empty(&a->held) || !fitness_may_start_runs(n)) {
-        list_push_back(&a->held, &f->link);
-    } else {
-        count_run_toward_fan_in(f, r->entry);
-    }
+    queue_follower_run(f);
 }
 
 /* Does the outbox have a RUN_OUTBOX_FOLLOWER entry of that attempt for trigger r, or for any
@@ -848,43 +798,6 @@ void triggers_after_restart_step(struct node *n, const struct run *step, answer_
     begin_ready_firings(n);
 }
 
-/* Starts a fan-in's job after a row from another node has shown that all its jobs have ended, and
- * the latest of those runs is this node's. */
-static void start_fan_in_job(struct node *n, const struct triggers_follower *start)
-{
-    struct following *f = NULL;
-
-    LIST_EACH (l, &get_after_trigger_state(n)->counted) {
-        struct following *counted = LIST_ITEM(l, struct following, link);
-        if (ulid_eq(counted->what.run, start->run) && counted->what.place == start->place &&
-            strcmp(counted->what.job, start->job) == 0) {
-            f = counted;
-        }
-    }
-    f = f != NULL ? f : create_pending_start(n, start, NULL);
-    f->role = RUN_ROLE_ROUND;
-    memcpy(f->what.key, start->key, sizeof f->what.key);
-    queue_follower_run(f);
-    begin_ready_firings(n);
-}
-
-void triggers_on_fan_in_row_changed(void *arg, const struct table_row_view *row,
-                                    const struct table_row_view *old)
-{
-    struct node *n = arg;
-    struct triggers_follower start;
-    size_t place = 0;
-    const struct trigger_entry *x = row != NULL && n->triggers->loaded && !n->triggers->recording
-                                        ? triggers_find_fan_in_by_row_key(n, row->key, &place)
-                                        : NULL;
-
-    if (x != NULL && triggers_try_complete_fan_in(n, x, place, &start)) {
-        start_fan_in_job(n, &start);
-    } else if (x != NULL) {
-        unref_stale_fan_in_entries(n, x, x->name, place);
-    }
-}
-
 /* ---- documents ---- */
 
 /* Discards the counted runs of each fan-in that was removed or now waits for something else. */
@@ -896,8 +809,9 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
         const struct trigger_after *b =
             now != NULL ? trigger_after_find_by_position(now->set, a->place) : NULL;
         if (a->jobs_len > 1 && (b == NULL || !trigger_after_has_same_dependencies(a, b))) {
-            triggers_delete_fan_in_rows(n, before, a->place);
-            unref_stale_fan_in_entries(n, NULL, before->name, a->place);
+            triggers_delete_rounds(n, before->name, a, "", INT64_MAX);
+            triggers_delete_old_rounds(n, before->name, a);
+            triggers_drop_waiting_ends(n, before->name, a->place);
         }
     }
 }
@@ -911,12 +825,6 @@ static const char *get_trigger_index_key(const void *item, size_t k, bool *ret_p
 }
 
 /* ---- startup and shutdown ---- */
-
-static void on_fitness_changed(struct node *n)
-{
-    count_deferred_runs_for_fan_in(get_after_trigger_state(n));
-    begin_ready_firings(n);
-}
 
 static bool on_pending_outbox_found(struct node *n, const struct run *run)
 {
@@ -947,8 +855,7 @@ static int start_after_triggers(struct node *n, void *arg, struct err *e)
     a->node = n;
     a->entries = base_alloc(&n->scope, sizeof *a->entries, free_outbox_entry_map);
     map_init(a->entries, WAITING_MAX, sys_random_u64(), sys_random_u64());
-    list_init(&a->held);
-    list_init(&a->counted);
+    triggers_init_waiting_ends(n);
     list_init(&a->waiting);
     a->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     return 0;
@@ -966,7 +873,7 @@ const struct trigger_kind triggers_kind_after = {
     .own_size = sizeof(struct triggers_after),
     .start = start_after_triggers,
     .loaded = on_documents_loaded,
-    .fitness = on_fitness_changed,
+    .fitness = triggers_advance_waiting_ends,
     .changed = on_job_changed,
     .text = get_trigger_index_key,
     .list = triggers_describe_after_trigger,

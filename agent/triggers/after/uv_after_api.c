@@ -1,5 +1,5 @@
 /* Lists and tests `after` triggers, for the API. */
-#include "agent/triggers/uv_triggers_internal.h"
+#include "agent/triggers/after/uv_fan.h"
 
 void triggers_describe_after_trigger(const struct triggers_one *t, struct json_w *w)
 {
@@ -19,10 +19,10 @@ void triggers_describe_after_trigger(const struct triggers_one *t, struct json_w
     }
     json_kv_cstr(w, "waits_for",
                  triggers_find_join_root_job(t->node, a) != NULL ? "join" : "round");
-    const uint64_t counted = triggers_get_fan_in_ended_jobs(t->node, t->job, a->place);
+    const uint32_t counted = triggers_list_ended_jobs(t->node, t->job->name, a);
     json_kv_arr(w, "awaited");
     for (size_t i = 0; i < a->jobs_len; i++) {
-        if ((counted >> i & 1) == 0) {
+        if ((counted >> trigger_after_find_row(a, a->jobs[i]) & 1) == 0) {
             json_w_cstr(w, a->jobs[i]);
         }
     }

@@ -1,16 +1,45 @@
 #include "agent/triggers/after/uv_entries.h"
 
-#include "agent/triggers/after/after.h"
+#include <stdio.h>
+
+#include "agent/triggers/after/uv_fan.h"
 #include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
+
+void triggers_fill_follower_identity(const struct trigger_entry *x, size_t place, const char *prior,
+                                     struct triggers_follower *f)
+{
+    char id[ULID_TEXT_CAP];
+    char retries[16] = "";
+
+    (void)str_copy(f->job, sizeof f->job, str_of(x->name));
+    (void)str_copy(f->prior, sizeof f->prior, str_of(prior));
+    f->place = (uint32_t)place;
+    if (f->user_retries != 0) {
+        (void)snprintf(retries, sizeof retries, ":%u", f->user_retries % 100000);
+    }
+    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%s%s", x->name, f->place,
+                   base_id_text(f->run, id), retries);
+}
+
+/* Does a round of planned times fail if this run does not end as the trigger requires? */
+static bool is_needed_by_round(struct node *n, const struct trigger_after *a, const struct run *run)
+{
+    return a->jobs_len > 1 && run->trigger == RUN_TRIGGER_SCHEDULE &&
+           trigger_after_matches_outcome(a, run->job, TRIGGER_AFTER_SUCCEEDED) &&
+           triggers_has_planned_rounds(n, a) && !triggers_is_pipeline_join(n, run->job, a);
+}
 
 bool triggers_does_end_match(struct node *n, const struct trigger_ref *r, const struct run *run,
                              const struct run_outbox_entry *end)
 {
     const struct trigger_after *a = &r->entry->set->after[r->i];
 
-    if (a->of_pipeline != (end->role == RUN_ROLE_ENDING) ||
-        !trigger_after_matches_outcome(a, run->job, trigger_after_classify_run_end(run, end))) {
+    if (a->of_pipeline != (end->role == RUN_ROLE_ENDING)) {
+        return false;
+    }
+    if (!trigger_after_matches_outcome(a, run->job, trigger_after_classify_run_end(run, end)) &&
+        !is_needed_by_round(n, a, run)) {
         return false;
     }
     if (triggers_is_in_cycle(n, run->job, r->entry->name)) {

@@ -1,337 +1,198 @@
 /*
- * Fan-ins that are no joins: jobs that start after several unrelated jobs have ended. A "round"
- * collects one ended run (an "end") of each of those jobs. Each end is a row of the shared table,
- * so the last end finds the others, whichever nodes own the runs and even if some have died. PLACE
- * is the trigger's id.
- *
- *   "JOB/after:PLACE:K"    " RUN NODE": the counted run of the K-th job, and that run's owner
- *   "JOB/after:PLACE:16"   the runs of the last completed round, the latest first
- *   "JOB/after:PLACE:17"   the rounds before that one, the newest first, each after a ';'
- *
- * The node with the latest end starts the job. Each end's outbox entry stays open until its round
- * is over, because a power cut may lose its row, and a node may die before it sees the other rows.
+ * The rows of rounds (round.h), and the rounds that are counted. A row's key is
+ * "JOB/after:PLACE:HASH:KIND:INDEX". PLACE is the trigger's id. HASH stands for what the trigger
+ * waits for, so that an edit begins with new rows. Counted rounds have the KIND "count".
  */
+#include "agent/triggers/after/uv_fan.h"
+
 #include <stdio.h>
 
-#include "agent/triggers/after/after.h"
-#include "agent/triggers/uv_triggers_internal.h"
+enum { KEY_CAP = TABLE_KEY_MAX + 1, HASH_BITS = 20, KEYS_BYTES = 1024 * 1024 };
 
-enum {
-    OVER = TRIGGER_AFTER_JOBS_MAX,
-    PAST,
-    END_CAP = ULID_TEXT_CAP + 1,
-    OVER_CAP = TRIGGER_AFTER_JOBS_MAX * END_CAP,
-    PAST_CAP = 512, /* bytes of the row of past rounds: nine rounds of two jobs */
-};
-_Static_assert(OVER == 16, "a row's key");
-_Static_assert(PAST_CAP > OVER_CAP, "the row of past rounds has room for a whole round");
-
-/* The state of one fan-in, as read from its rows. */
-struct ends {
-    struct trigger_after_count count; /* the ended runs counted since the fan-in last fired */
-    struct triggers_follower v[TRIGGER_AFTER_JOBS_MAX];
-    bool ours[PAST + 1]; /* per row: this node wrote it */
-    size_t last;         /* index in v of the run that was counted last */
-    /* The ids of the runs for which the fan-in has already fired, the newest firing first. A ';'
-     * separates the firings ("rounds"). */
-    char over[OVER_CAP + PAST_CAP];
-};
-
-static char *format_ended_run_id(struct ulid run, char dst[END_CAP])
+static uint32_t hash_dependencies(const struct trigger_after *a)
 {
-    dst[0] = ' ';
-    ulid_format(run, dst + 1);
-    return dst;
-}
+    uint64_t hash = map_hash(a->on, 0, &a->common.created_us, sizeof a->common.created_us);
 
-/* Finds a run in e->over, among those for which the fan-in has already fired, or returns NULL. A
- * run counts once, however often it is retried. */
-static const char *find_run_in_past_rounds(const struct ends *e, struct ulid run)
-{
-    char text[END_CAP];
-
-    return strstr(e->over, format_ended_run_id(run, text));
-}
-
-/* Returns the ids of all runs that fired the fan-in together with the one at `at`, a result of
- * find_run_in_past_rounds(). */
-static struct str get_fan_in_round_run_ids(const struct ends *e, const char *at)
-{
-    while (at != e->over && at[-1] != ';') {
-        at--;
+    for (size_t row = 0; row < a->jobs_len; row++) {
+        const char *job = trigger_after_get_job(a, row);
+        hash = map_hash(hash, 0, job, strlen(job));
     }
-    return (struct str){ at, strcspn(at, ";") };
+    return (uint32_t)(hash >> (64 - HASH_BITS));
 }
 
-void triggers_fill_follower_identity(const struct trigger_entry *x, size_t place, const char *prior,
-                                     struct triggers_follower *f)
+static size_t format_key_prefix(char dst[KEY_CAP], const char *job, const struct trigger_after *a,
+                                const char *kind)
 {
-    char id[ULID_TEXT_CAP];
-    char retries[16] = "";
-
-    (void)str_copy(f->job, sizeof f->job, str_of(x->name));
-    (void)str_copy(f->prior, sizeof f->prior, str_of(prior));
-    f->place = (uint32_t)place;
-    if (f->user_retries != 0) {
-        (void)snprintf(retries, sizeof retries, ":%u", f->user_retries % 100000);
-    }
-    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%s%s", x->name, f->place,
-                   base_id_text(f->run, id), retries);
+    (void)snprintf(dst, KEY_CAP, "%s/after:%u:%05x:%s", job, a->place, hash_dependencies(a), kind);
+    return strlen(dst);
 }
 
-static struct str format_row_key(char dst[TRIGGERS_KEY_CAP], const struct trigger_entry *x,
-                                 size_t place, size_t k)
+static struct str format_row_key(char dst[KEY_CAP], const char *job, const struct trigger_after *a,
+                                 const char *kind, uint64_t index)
 {
-    (void)snprintf(dst, TRIGGERS_KEY_CAP, "%s/after:%zu:%zu", x->name, place, k);
+    const size_t len = format_key_prefix(dst, job, a, kind);
+
+    (void)snprintf(dst + len, KEY_CAP - len, ":%llu", (unsigned long long)index);
     return str_of(dst);
 }
 
-static bool read_fan_in_row(const struct node *n, const struct trigger_entry *x, size_t place,
-                            size_t k, struct ends *e, struct table_row_view *row)
+struct trigger_round triggers_read_round(const struct node *n, const char *job,
+                                         const struct trigger_after *a, const char *kind,
+                                         uint64_t index)
 {
-    char key[TRIGGERS_KEY_CAP];
-
-    if (!table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), format_row_key(key, x, place, k),
-                   row)) {
-        return false;
-    }
-    e->ours[k] = str_eqs(row->writer, n->settings.node.name);
-    return true;
-}
-
-static void write_fan_in_row(struct node *n, const struct trigger_entry *x, size_t place, size_t k,
-                             const char *value)
-{
-    char key[TRIGGERS_KEY_CAP];
-    struct err err = { 0 };
-
-    n->triggers->recording = true;
-    if (triggers_write_fan_in_row(n, format_row_key(key, x, place, k), str_of(value), &err) != 0) {
-        log_warn("cannot store which runs job '%s' still waits for: %s", x->name, err_text(&err));
-    }
-    n->triggers->recording = false;
-}
-
-static void read_fan_in_run_ends(const struct node *n, const struct trigger_entry *x, size_t place,
-                                 struct ends *e)
-{
-    const struct trigger_after *a = trigger_after_find_by_position(x->set, place);
     struct table_row_view row;
-    uint64_t latest = 0;
+    char key[KEY_CAP];
 
-    memset(e, 0, sizeof *e);
-    if (read_fan_in_row(n, x, place, OVER, e, &row)) {
-        (void)str_copy(e->over, OVER_CAP, row.value);
+    if (!table_get(table_core(n->table), TABLE_SCHEDULE, STR(""),
+                   format_row_key(key, job, a, kind, index), &row)) {
+        return (struct trigger_round){ .number = 0 };
     }
-    if (read_fan_in_row(n, x, place, PAST, e, &row)) {
-        (void)str_copy(e->over + strlen(e->over), PAST_CAP, row.value);
-    }
-    for (size_t k = 0; k < a->jobs_len; k++) {
-        struct triggers_follower *o = &e->v[k];
-        if (!read_fan_in_row(n, x, place, a->rows[k], e, &row) ||
-            ulid_parse(str_slice(row.value, 1, ULID_TEXT_LEN), &o->run) != 0 ||
-            find_run_in_past_rounds(e, o->run) != NULL) {
-            continue;
-        }
-        o->end = a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
-        triggers_fill_follower_identity(x, place, a->jobs[k], o);
-        e->count.seen |= UINT64_C(1) << k;
-        e->count.runs[k] = o->run;
-        if (row.clock >= latest) {
-            latest = row.clock;
-            e->last = k;
-        }
-    }
+    return trigger_round_decode(row.value);
 }
 
-/* Sets f->key, the idempotency key of the run that the fan-in starts; `over` lists the ids of the
- * runs that it waited for. After an outage two nodes may each believe that they have the latest of
- * those. Both derive the key from the lowest id, so the job starts once. */
-static void make_idempotency_key(struct str over, struct triggers_follower *f)
+void triggers_write_round(struct node *n, const char *job, const struct trigger_after *a,
+                          const char *kind, uint64_t index, const struct trigger_round *r)
 {
-    struct str lowest = { 0 };
-    struct str id;
+    AUTO_BUF struct buf value = BUF_INIT(TRIGGER_ROUND_BYTES_MAX);
+    char key[KEY_CAP];
 
-    while (str_split(&over, ' ', &id)) {
-        if (id.n == ULID_TEXT_LEN && (lowest.n == 0 || memcmp(id.p, lowest.p, ULID_TEXT_LEN) < 0)) {
-            lowest = id;
-        }
-    }
-    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%.*s", f->job, f->place, STR_ARG(lowest));
+    trigger_round_encode(r, &value);
+    triggers_write_fan_in_row(n, format_row_key(key, job, a, kind, index), buf_str(&value));
 }
 
-/* Writes the row that lists the runs of the fan-in's earlier firings, dropping the oldest if it is
- * full. The row is needed because an ended run can be reported again after the firing: its node
- * died before it marked the outbox entry, or two nodes each ended the run. */
-static void store_completed_fan_in_round(struct node *n, const struct trigger_entry *x,
-                                         size_t place, const struct ends *e)
+bool triggers_join_round_rows(const struct table_row_view *row, const struct table_row_view *old,
+                              struct buf *out)
 {
-    struct str rest = str_of(e->over);
-    struct str round;
-    char past[PAST_CAP];
-    size_t len = 0;
+    struct str rest = row->key;
+    struct str part;
+    size_t parts = 0;
 
-    while (str_split(&rest, ';', &round) && len + 1 + round.n < sizeof past) {
-        if (round.n != 0) {
-            len += (size_t)snprintf(past + len, sizeof past - len, ";%.*s", STR_ARG(round));
+    while (str_split(&rest, ':', &part)) {
+        parts++;
+    }
+    if (parts != 5 || memmem(row->key.p, row->key.n, "/after:", 7) == NULL) {
+        return false; /* a schedule's row, or a fan-in's row of release 0.6.0 */
+    }
+    struct trigger_round joined = trigger_round_decode(row->value);
+    const struct trigger_round replaced = trigger_round_decode(old->value);
+    const bool has_grown = trigger_round_join(&joined, &replaced);
+    trigger_round_encode(&joined, out);
+    return has_grown;
+}
+
+void triggers_delete_rounds(struct node *n, const char *job, const struct trigger_after *a,
+                            const char *kind, int64_t before_ms)
+{
+    AUTO_BUF struct buf keys = BUF_INIT(KEYS_BYTES);
+    struct table_walk walk = { .type = TABLE_SCHEDULE };
+    struct table_row_view row;
+    char prefix[KEY_CAP];
+    struct str key;
+
+    (void)format_key_prefix(prefix, job, a, kind);
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (str_starts(row.key, prefix) && row.written_ms < before_ms) {
+            (void)buf_addf(&keys, "%.*s\n", STR_ARG(row.key));
         }
     }
-    if (len != 0) {
-        write_fan_in_row(n, x, place, PAST, past);
+    for (struct str rest = buf_str(&keys); str_split(&rest, '\n', &key);) {
+        (void)table_remove(n->table, TABLE_SCHEDULE, key, NULL, NULL, NULL);
     }
 }
 
-bool triggers_try_complete_fan_in(struct node *n, const struct trigger_entry *x, size_t place,
-                                  struct triggers_follower *ret)
+static void read_all_rounds(const struct node *n, const char *job, const struct trigger_after *a,
+                            bool are_planned, struct trigger_round ret[TRIGGER_ROUND_ROWS])
 {
-    AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
-    const struct trigger_after *a = trigger_after_find_by_position(x->set, place);
-    const size_t len = a->jobs_len;
-    char text[END_CAP];
-    struct ends e;
-
-    read_fan_in_run_ends(n, x, place, &e);
-    if (e.count.seen != (UINT64_C(1) << len) - 1 || !e.ours[a->rows[e.last]]) {
-        return false;
+    for (size_t i = 0; i < TRIGGER_ROUND_ROWS; i++) {
+        ret[i] = triggers_read_round(n, job, a, are_planned ? "time" : "count", i);
     }
-    for (size_t i = 0; i < len; i++) {
-        (void)buf_adds(&over, format_ended_run_id(e.v[(e.last + i) % len].run, text));
-    }
-    *ret = e.v[e.last];
-    make_idempotency_key(buf_str(&over), ret);
-    store_completed_fan_in_round(n, x, place, &e);
-    write_fan_in_row(n, x, place, OVER, buf_cstr(&over));
-    return true;
-}
-
-/* Sets the idempotency key f->key for a run that was the last one its fan-in waited for. If the
- * rows no longer list that run, f->key stays as it is, derived from the run's own id. */
-void triggers_set_fan_in_idempotency_key(struct node *n, const struct trigger_entry *x,
-                                         struct triggers_follower *f)
-{
-    struct triggers_follower start;
-    struct ends e;
-
-    read_fan_in_run_ends(n, x, f->place, &e);
-    const char *over = find_run_in_past_rounds(&e, f->run);
-    if (over != NULL) {
-        make_idempotency_key(get_fan_in_round_run_ids(&e, over), f);
-    } else if (triggers_is_run_in_pending_fan_in(n, x, f) &&
-               triggers_try_complete_fan_in(n, x, f->place, &start)) {
-        memcpy(f->key, start.key, sizeof f->key);
+    if (!are_planned) {
+        triggers_add_old_ends(n, job, a, &ret[1]);
     }
 }
 
-bool triggers_is_run_in_pending_fan_in(const struct node *n, const struct trigger_entry *x,
-                                       const struct triggers_follower *f)
+uint32_t triggers_list_ended_jobs(const struct node *n, const char *job,
+                                  const struct trigger_after *a)
 {
-    struct ends e;
+    const struct trigger_round frequent = triggers_read_round(n, job, a, "latest", 0);
+    const bool is_planned = triggers_has_planned_rounds(n, a);
+    const uint32_t given = is_planned ? trigger_round_list_fit_jobs(&frequent) : 0;
+    struct trigger_round rounds[TRIGGER_ROUND_ROWS];
 
-    read_fan_in_run_ends(n, x, f->place, &e);
-    for (size_t k = 0; k < trigger_after_find_by_position(x->set, f->place)->jobs_len; k++) {
-        if ((e.count.seen >> k & 1) != 0 && ulid_eq(e.v[k].run, f->run)) {
-            return true;
+    read_all_rounds(n, job, a, is_planned, rounds);
+    const uint64_t open = trigger_round_find_open(rounds, trigger_after_list_rows(a) & ~given);
+    const struct trigger_round *r = &rounds[open % TRIGGER_ROUND_ROWS];
+    return given | (r->number == open ? trigger_round_list_fit_jobs(r) : 0);
+}
+
+static enum trigger_round_step advance_counted_round(struct triggers_fan_end *e,
+                                                     const struct trigger_after *a)
+{
+    const uint64_t hash = hash_dependencies(a);
+    const uint32_t jobs = trigger_after_list_rows(a);
+    struct trigger_round rounds[TRIGGER_ROUND_ROWS];
+    bool has_changed;
+
+    read_all_rounds(e->node, e->what.job, a, false, rounds);
+    if (!e->is_counted) {
+        e->is_counted = true;
+        e->entry.number = e->stored.round >> 32 == hash ? (uint32_t)e->stored.round : 0;
+        const bool is_known = trigger_round_find_end(rounds, &e->entry) != 0;
+        if (is_known && e->what.user_retries != 0 && !e->is_reloaded) {
+            return TRIGGER_ROUND_CLOSE; /* a run counts once, however often it is retried */
+        }
+        if (!is_known && e->entry.number == 0 && a->common.paused) {
+            return TRIGGER_ROUND_SKIP;
         }
     }
-    return false;
+    const enum trigger_round_step step =
+        trigger_round_count_end(rounds, jobs, &e->entry, &has_changed);
+    const uint64_t number = e->entry.number;
+    const struct trigger_round *r = &rounds[number % TRIGGER_ROUND_ROWS];
+    if (has_changed) {
+        triggers_write_round(e->node, e->what.job, a, "count", number % TRIGGER_ROUND_ROWS, r);
+    }
+    if (step != TRIGGER_ROUND_SKIP) {
+        e->stored.round = hash << 32 | (uint32_t)number;
+        e->inputs = trigger_round_list_inputs(r, jobs, &e->entry);
+        (void)snprintf(e->key, sizeof e->key, "after:%s:%u:round:%llu", e->what.job, a->place,
+                       (unsigned long long)e->stored.round);
+    }
+    return step;
 }
 
-uint64_t triggers_get_fan_in_ended_jobs(const struct node *n, const struct trigger_entry *x,
-                                        size_t place)
+enum trigger_round_step triggers_advance_round(struct triggers_fan_end *e,
+                                               const struct trigger_after *a)
 {
-    struct ends e;
+    enum trigger_round_step step;
 
-    read_fan_in_run_ends(n, x, place, &e);
-    return e.count.seen;
+    e->error[0] = '\0';
+    e->entry.job = (uint8_t)trigger_after_find_row(a, e->what.prior);
+    const bool is_planned = triggers_has_planned_rounds(e->node, a);
+    if (e->entry.is_unfit && !is_planned) {
+        return TRIGGER_ROUND_CLOSE;
+    }
+    if (!e->entry.is_unfit && triggers_advance_old_round(e, a, &step)) {
+        return step;
+    }
+    /* An end that has joined a counted round stays there if its jobs get schedules. */
+    if (is_planned && e->stored.round == 0) {
+        return triggers_advance_planned_round(e, a);
+    }
+    return advance_counted_round(e, a);
 }
 
-bool triggers_has_fan_in_seen_run(const struct node *n, const struct trigger_entry *x,
-                                  const struct triggers_follower *f)
+enum trigger_round_step triggers_settle_round(struct triggers_fan_end *e,
+                                              const struct trigger_after *a, const struct run *run)
 {
-    struct ends e;
-
-    read_fan_in_run_ends(n, x, f->place, &e);
-    return find_run_in_past_rounds(&e, f->run) != NULL ||
-           triggers_is_run_in_pending_fan_in(n, x, f);
-}
-
-enum triggers_fan_verdict triggers_record_fan_in_run_end(struct node *n,
-                                                         const struct trigger_entry *x,
-                                                         struct triggers_follower *f, bool earlier)
-{
-    const struct trigger_after *a = trigger_after_find_by_position(x->set, f->place);
-    struct triggers_follower start;
-    char text[END_CAP];
-    char value[END_CAP + sizeof n->settings.node.name];
-    struct ends e;
-
-    read_fan_in_run_ends(n, x, f->place, &e);
-    const char *over = find_run_in_past_rounds(&e, f->run);
-    /* The fan-in has already fired, and this run, the last one that it waited for, is reported
-     * again. Submit the job again with the same idempotency key: the run's node may have died
-     * between recording the firing and starting the job. */
-    if (over != NULL && get_fan_in_round_run_ids(&e, over).p == over &&
-        (earlier || f->user_retries == 0)) {
-        make_idempotency_key(get_fan_in_round_run_ids(&e, over), f);
-        return TRIGGERS_FAN_START;
+    if (e->error[0] != '\0') {
+        /* Two branches may have been retried at once, each before it saw the other's row. */
+        const bool is_mended = triggers_advance_round(e, a) == TRIGGER_ROUND_START;
+        return is_mended ? TRIGGER_ROUND_WAIT : TRIGGER_ROUND_CLOSE;
     }
-    bool is_late = over != NULL;
-    for (size_t k = 0; k < a->jobs_len; k++) {
-        /* Also too late if a newer run of the same job was counted while this node was down. */
-        is_late = is_late || (earlier && strcmp(a->jobs[k], f->prior) == 0 &&
-                              memcmp(e.v[k].run.b, f->run.b, sizeof f->run.b) > 0);
+    if (!e->is_counted) {
+        return TRIGGER_ROUND_CLOSE;
     }
-    if (is_late ||
-        trigger_after_record_run_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
-        if (!is_late) {
-            triggers_count_skipped_step(n, f, &a->common);
-        }
-        return TRIGGERS_FAN_SURPLUS;
-    }
-    /* The value includes this node's name, because the table ignores a write of an unchanged value.
-     * So a node that has adopted the run becomes the row's writer, and starts the job in place of
-     * the former owner. */
-    (void)snprintf(value, sizeof value, "%s %s", format_ended_run_id(f->run, text),
-                   n->settings.node.name);
-    for (size_t k = 0; k < a->jobs_len; k++) {
-        if (strcmp(a->jobs[k], f->prior) == 0) {
-            write_fan_in_row(n, x, f->place, a->rows[k], value);
-        }
-    }
-    if (!triggers_try_complete_fan_in(n, x, f->place, &start)) {
-        return TRIGGERS_FAN_COUNTED;
-    }
-    memcpy(f->key, start.key, sizeof f->key);
-    return TRIGGERS_FAN_START;
-}
-
-const struct trigger_entry *triggers_find_fan_in_by_row_key(const struct node *n, struct str key,
-                                                            size_t *ret_place)
-{
-    struct str job;
-    struct str text;
-    uint64_t place;
-
-    if (!str_split(&key, '/', &job) || !str_split(&key, ':', &text) || !str_eqs(text, "after") ||
-        !str_split(&key, ':', &text) || str_u64(text, &place) != 0) {
-        return NULL;
-    }
-    const struct trigger_entry *x = triggers_find_indexed_job(n, job);
-    const struct trigger_after *a =
-        x != NULL ? trigger_after_find_by_position(x->set, place) : NULL;
-    if (a == NULL || a->jobs_len == 1) {
-        return NULL;
-    }
-    *ret_place = (size_t)place;
-    return x;
-}
-
-void triggers_delete_fan_in_rows(struct node *n, const struct trigger_entry *x, size_t place)
-{
-    char key[TRIGGERS_KEY_CAP];
-
-    for (size_t k = 0; k <= PAST; k++) {
-        (void)table_remove(n->table, TABLE_SCHEDULE, format_row_key(key, x, place, k), NULL, NULL,
-                           NULL);
-    }
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
+    return trigger_round_settle(&e->entry, &cause.step.inputs);
 }

@@ -392,7 +392,7 @@ static void check_schedule_time_zones(struct node *n, const char *job,
 
 /* Finds a time zone, and falls back to UTC. A document of release 0.2.0 may name a leap-second zone
  * ("right/NAME"); the zone NAME is used then. */
-static const struct trigger_zone *find_zone_or_utc(const char *job, const char *name)
+const struct trigger_zone *triggers_find_zone_or_utc(const char *job, const char *name)
 {
     static const char right[] = "right/";
     const struct trigger_zone *zone = trigger_get_utc_zone();
@@ -412,8 +412,8 @@ uint64_t triggers_count_past_occurrences(const struct node *n, const char *job,
     const struct triggers_tally_row row = triggers_read_firing_counts(
         &get_schedules_state(n)->planner, str_of(job), str_of(s->common.id));
 
-    return trigger_count_occurrences_with_tally(&row.tally, s, find_zone_or_utc(job, s->zone),
-                                                until_us);
+    return trigger_count_occurrences_with_tally(&row.tally, s,
+                                                triggers_find_zone_or_utc(job, s->zone), until_us);
 }
 
 static void plan_job_schedules(struct triggers_schedules *t, const struct trigger_entry *x)
@@ -422,7 +422,7 @@ static void plan_job_schedules(struct triggers_schedules *t, const struct trigge
     const struct trigger_set *set = x->set;
 
     for (size_t i = 0; i < set->schedules_len; i++) {
-        zones[i] = find_zone_or_utc(x->name, set->schedules[i].zone);
+        zones[i] = triggers_find_zone_or_utc(x->name, set->schedules[i].zone);
     }
     int rc = triggers_plan_job_schedules(&t->planner, str_of(x->name), x->set, zones);
     if (rc != 0) {
@@ -629,6 +629,18 @@ bool triggers_schedule_is_active(const struct node *n, struct str job, struct st
 {
     return trigger_plan_get_next_firing_us(get_schedules_state(n)->planner.plan, job, schedule) !=
            0;
+}
+
+bool triggers_is_schedule_past(const struct node *n, const char *job,
+                               const struct trigger_schedule *s, int64_t planned_us)
+{
+    const int64_t next_us = trigger_plan_get_next_firing_us(get_schedules_state(n)->planner.plan,
+                                                            str_of(job), str_of(s->common.id));
+
+    if (next_us == 0) { /* it is paused, or has no further times */
+        return planned_us <= fitness_get_schedule_time_us(n);
+    }
+    return planned_us < next_us;
 }
 
 static void test_schedule(const struct triggers_one *t, const struct triggers_input *in,

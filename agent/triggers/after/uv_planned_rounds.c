@@ -1,0 +1,250 @@
+/*
+ * The rounds of a fan-in whose jobs all have schedules. A round's number is its last planned time
+ * (schedules/pairing.h). The kinds of rows (uv_fan.c) are:
+ *
+ *   time     the recent rounds
+ *   past     a round whose `time` row a later round has taken, as in a backfill
+ *   latest   the latest end of each frequent job, ranked by its planned time
+ */
+#include <stdio.h>
+
+#include "agent/runs/accepting/uv_firing.h"
+#include "agent/triggers/after/uv_fan.h"
+#include "agent/triggers/plan.h"
+#include "common/sys/sys.h"
+
+enum {
+    SECOND_US = 1000000,
+    ASK_MS = 10 * 1000,     /* between searches for a run that has not ended */
+    BACKFILL_WAIT_S = 3600, /* a backfill's end waits so long for those of the other jobs */
+    PAST_KEPT_MS = 7 * 86400 * 1000,
+};
+
+bool triggers_has_planned_rounds(const struct node *n, const struct trigger_after *a)
+{
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        if (!trigger_has_period(triggers_find(n, str_of(a->jobs[k])))) {
+            return false;
+        }
+    }
+    return cluster_supports_protocol(n, PROTOCOL_0_7);
+}
+
+static const struct trigger_entry *find_job(const struct node *n, const struct trigger_after *a,
+                                            size_t row)
+{
+    return triggers_find_indexed_job(n, str_of(trigger_after_get_job(a, row)));
+}
+
+/* Finds the end's round, at first and after an edit of one of the jobs. */
+static void update_pairing(struct triggers_fan_end *e, const struct trigger_after *a)
+{
+    uint64_t revisions = 0;
+
+    for (size_t row = 0; row < a->jobs_len; row++) {
+        revisions = map_hash(revisions, 0, &find_job(e->node, a, row)->updated_us, sizeof(int64_t));
+    }
+    if (revisions == e->revisions) {
+        return;
+    }
+    struct trigger_timetable jobs[TRIGGER_AFTER_JOBS_MAX];
+    for (size_t row = 0; row < a->jobs_len; row++) {
+        const struct trigger_entry *x = find_job(e->node, a, row);
+        jobs[row].schedules = x->set->schedules;
+        jobs[row].len = trigger_after_find_row(a, x->name) == row ? x->set->schedules_len : 0;
+        for (size_t i = 0; i < jobs[row].len; i++) {
+            jobs[row].zones[i] = triggers_find_zone_or_utc(x->name, x->set->schedules[i].zone);
+        }
+    }
+    e->pairing = trigger_pair_times(jobs, a->jobs_len, e->entry.job, e->planned_us);
+    e->entry.number = (uint64_t)(e->pairing.last_us / SECOND_US);
+    e->revisions = revisions;
+    e->absent = 0;
+    e->is_added = false;
+}
+
+/* Reads the entry's round, and adds the entry's end to it if should_add is set. */
+static struct trigger_round update_round(const struct triggers_fan_end *e,
+                                         const struct trigger_after *a,
+                                         const struct trigger_round_entry *entry, bool should_add)
+{
+    const char *job = e->what.job;
+    const char *kind = "time";
+    uint64_t index = entry->number % TRIGGER_ROUND_ROWS;
+    struct trigger_round r = triggers_read_round(e->node, job, a, kind, index);
+
+    if (r.number > entry->number) {
+        kind = "past";
+        index = entry->number;
+        r = triggers_read_round(e->node, job, a, kind, index);
+        if (r.number == 0) {
+            triggers_delete_rounds(e->node, job, a, kind, sys_wall_us() / 1000 - PAST_KEPT_MS);
+        }
+    }
+    if (r.number != entry->number) {
+        r = (struct trigger_round){ .number = entry->number };
+    }
+    should_add |= ulid_is_zero(r.ends[entry->job][0].run);
+    if (should_add && trigger_round_add_planned_end(&r, entry)) {
+        triggers_write_round(e->node, job, a, kind, index, &r);
+    }
+    return r;
+}
+
+/* ---- times that have passed without an end ---- */
+
+struct search {
+    struct triggers_fan_end *end;
+    uint64_t revisions;
+    uint8_t job;
+};
+
+/* A run that has ended may have no outbox entry for the fan-in: it may be older than the trigger.
+ */
+static void on_run_found(void *arg, enum answer_code code, const struct run *run)
+{
+    const struct search s = *(struct search *)arg;
+    struct triggers_fan_end *e = s.end;
+    const struct trigger_after *a =
+        trigger_after_find_by_position(triggers_find(e->node, str_of(e->what.job)), e->what.place);
+
+    if (code == ANSWER_OK && a != NULL && s.revisions == e->revisions) {
+        if (run == NULL || run->scheduled_us != e->pairing.times[s.job].at_us) {
+            e->absent |= 1U << s.job;
+        } else if (run_is_ended(run)) {
+            const struct run_outbox_entry end = run_outbox_entry_of(run, RUN_OUTBOX_FOLLOWER, 0);
+            const bool is_fit = trigger_after_matches_outcome(
+                a, run->job, trigger_after_classify_run_end(run, &end));
+            const struct trigger_round_entry entry = {
+                .run = run->id, .number = e->entry.number, .job = s.job, .is_unfit = !is_fit
+            };
+            (void)update_round(e, a, &entry, false);
+        }
+    }
+    (void)scope_end(scope_of(arg));
+}
+
+/* A paused or skipped time leaves no trace, except that its idempotency key names no run. Returns
+ * false if one of the times is from before its schedule was made. */
+static bool search_lacking_runs(struct triggers_fan_end *e, const struct trigger_after *a,
+                                uint32_t lacking)
+{
+    const uint64_t now_ms = loop_now_ms(e->node->loop);
+    char key[TRIGGER_FIRING_KEY_CAP];
+
+    if (now_ms < e->ask_ms ||
+        (e->is_backfill && (sys_wall_us() - e->stored.ended_us) / SECOND_US < BACKFILL_WAIT_S)) {
+        return true;
+    }
+    for (uint8_t row = 0; row < a->jobs_len; row++) {
+        if ((lacking >> row & 1) == 0) {
+            continue;
+        }
+        const struct trigger_entry *x = find_job(e->node, a, row);
+        const struct trigger_time time = e->pairing.times[row];
+        const struct trigger_schedule *s = &x->set->schedules[time.schedule];
+        if (time.at_us <= s->common.created_us && !e->is_backfill) {
+            return false;
+        }
+        if (triggers_is_schedule_past(e->node, x->name, s, time.at_us)) {
+            struct search *search = base_open(scope_of(e), sizeof *search, NULL);
+            *search = (struct search){ e, e->revisions, row };
+            e->ask_ms = now_ms + ASK_MS;
+            (void)trigger_format_firing_key(str_of(x->name), str_of(s->common.id), time.at_us, key);
+            runs_find_by_idempotency_key(e->node, scope_of(search), str_of(key), on_run_found,
+                                         search);
+        }
+    }
+    return true;
+}
+
+/* ---- the round's run ---- */
+
+static enum trigger_round_step describe_start(struct triggers_fan_end *e,
+                                              const struct trigger_after *a,
+                                              const struct trigger_round *r)
+{
+    const struct trigger_round latest = triggers_read_round(e->node, e->what.job, a, "latest", 0);
+    const uint32_t frequent = trigger_after_list_rows(a) & ~e->pairing.paired;
+
+    e->inputs = trigger_round_list_inputs(r, e->pairing.paired, &e->entry);
+    (void)snprintf(e->key, sizeof e->key, "after:%s:%u:%llu:%llx", e->what.job, a->place,
+                   (unsigned long long)r->number,
+                   (unsigned long long)map_hash(0, 0, e->inputs.runs, sizeof e->inputs.runs));
+    for (size_t row = 0; row < a->jobs_len; row++) {
+        if ((frequent >> row & 1) == 0) {
+            continue;
+        }
+        if (latest.ends[row][0].rank + (uint64_t)e->pairing.period_s <= r->number) {
+            return TRIGGER_ROUND_WAIT; /* that end is from an earlier period */
+        }
+        e->inputs.runs[e->inputs.len++] = latest.ends[row][0].run;
+    }
+    return TRIGGER_ROUND_START;
+}
+
+static void describe_failure(struct triggers_fan_end *e, const struct trigger_after *a,
+                             const struct trigger_round *r)
+{
+    const size_t row = (size_t)__builtin_ctz(trigger_round_list_failed_jobs(r, e->absent));
+    const struct ulid run = r->ends[row][0].run;
+    char time[TIME_TEXT_CAP];
+    char id[ULID_TEXT_CAP];
+
+    e->inputs.len = 0;
+    (void)snprintf(e->key, sizeof e->key, "after:%s:%u:%llu:failed", e->what.job, a->place,
+                   (unsigned long long)r->number);
+    if (ulid_is_zero(run)) {
+        (void)snprintf(e->error, sizeof e->error, "'%s' has no run for %s: fire that time",
+                       trigger_after_get_job(a, row),
+                       time_format(e->pairing.times[row].at_us, time));
+    } else {
+        (void)snprintf(e->error, sizeof e->error, "'%s' has not succeeded: retry its run %s",
+                       trigger_after_get_job(a, row), base_id_text(run, id));
+    }
+}
+
+static void record_frequent_end(const struct triggers_fan_end *e, const struct trigger_after *a)
+{
+    struct trigger_round latest = triggers_read_round(e->node, e->what.job, a, "latest", 0);
+    const int64_t at_us = e->planned_us != 0 ? e->planned_us : e->stored.ended_us;
+    const struct trigger_round_end end = { e->entry.run, (uint64_t)(at_us / SECOND_US) };
+
+    if (!e->entry.is_unfit && trigger_round_add(&latest, 1, e->entry.job, end)) {
+        triggers_write_round(e->node, e->what.job, a, "latest", 0, &latest);
+    }
+}
+
+enum trigger_round_step triggers_advance_planned_round(struct triggers_fan_end *e,
+                                                       const struct trigger_after *a)
+{
+    const enum trigger_round_step unused =
+        e->entry.is_unfit ? TRIGGER_ROUND_CLOSE : TRIGGER_ROUND_SKIP;
+
+    update_pairing(e, a);
+    if ((e->pairing.paired >> e->entry.job & 1) == 0) {
+        record_frequent_end(e, a);
+        return TRIGGER_ROUND_CLOSE;
+    }
+    if (e->planned_us == 0 || e->entry.number == 0) {
+        return unused;
+    }
+    const struct trigger_round r = update_round(e, a, &e->entry, !e->is_added);
+    const uint32_t lacking = e->pairing.paired & ~trigger_round_list_fit_jobs(&r);
+    const enum trigger_round_step step = trigger_round_judge(&r, e->pairing.paired, e->absent);
+    e->is_added = true;
+    if (e->entry.is_unfit && (lacking >> e->entry.job & 1) == 0) {
+        return TRIGGER_ROUND_CLOSE; /* another run for this time has succeeded */
+    }
+    if (step == TRIGGER_ROUND_START) {
+        return describe_start(e, a, &r);
+    }
+    if (step == TRIGGER_ROUND_WAIT) {
+        return search_lacking_runs(e, a, lacking) ? TRIGGER_ROUND_WAIT : unused;
+    }
+    if (a->on == TRIGGER_AFTER_FAILED || a->on == TRIGGER_AFTER_MISSED) {
+        return unused; /* a period in which some job did not fail is no failure */
+    }
+    describe_failure(e, a, &r);
+    return TRIGGER_ROUND_FAIL;
+}

@@ -1,0 +1,102 @@
+/* Rounds of planned times on whole nodes, of which one after the other goes down. */
+#include "agent/jobs/uv_store.h"
+#include "common/rng.h"
+#include "tests/lib/cases.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+enum { NODES = 3, PERIOD_US = 10000000, PERIODS_MAX = 64 };
+
+static struct period {
+    struct ulid branches[2]; /* the runs that have succeeded */
+    struct ulid report;      /* the same */
+    struct run_inputs inputs;
+    bool has_failed_report;
+} periods[PERIODS_MAX];
+static int64_t first_period;
+static bool is_read;
+
+static int run_program(const struct virtual_execution *x, struct str payload, struct buf *output)
+{
+    return x->planned_us % (5 * PERIOD_US) == 0; /* every fifth run of `rates` fails */
+}
+
+static void pass_seconds(uint64_t seconds)
+{
+    for (; seconds != 0; seconds--) {
+        script_pass(1);
+        for (size_t host = 0; host < NODES; host++) {
+            script_finish(host);
+        }
+    }
+}
+
+static void on_runs_found(void *arg, int status, struct job_store_found *found)
+{
+    assert_true(status == 0 && !found->more);
+    for (const struct run *run = found->runs; run < found->runs + found->n; run++) {
+        const int64_t index = run->scheduled_us / PERIOD_US - first_period;
+        if (index < 0) {
+            continue;
+        }
+        struct period *p = &periods[index];
+        if (strcmp(run->job, "report") != 0 && run->state == RUN_SUCCEEDED) {
+            p->branches[strcmp(run->job, "orders") == 0] = run->id;
+        } else if (run->state == RUN_SUCCEEDED) {
+            AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
+            assert_true(ulid_is_zero(p->report) || ulid_eq(p->report, run->id));
+            p->report = run->id;
+            p->inputs = cause.step.inputs;
+        }
+        p->has_failed_report |= run->reason == RUN_REASON_INPUT;
+    }
+    is_read = true;
+}
+
+static void check_periods(size_t len)
+{
+    static const struct run_filter filter = { .limit = JOB_STORE_LIST_MAX };
+
+    memset(periods, 0, sizeof periods);
+    for (size_t host = 0; host < NODES; host++) {
+        struct node *n = virtual_hosts[host].node;
+        is_read = false;
+        base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_runs_found, NULL));
+        SCRIPT_AWAIT(is_read);
+    }
+    for (const struct period *p = periods; p < periods + len; p++) {
+        const bool is_whole = !ulid_is_zero(p->branches[0]) && !ulid_is_zero(p->branches[1]);
+        assert_int_equal(!ulid_is_zero(p->report), is_whole);
+        assert_int_equal(p->has_failed_report, !is_whole);
+        assert_true(!is_whole || memcmp(p->inputs.runs, p->branches, sizeof p->branches) == 0);
+    }
+}
+
+SCENARIO(each_period_has_one_round_while_nodes_die)
+{
+    const uint64_t seed = test_seed("rounds");
+    struct rng rng;
+
+    rng_init(&rng, seed);
+    script_begin(&(struct script_cluster){ seed, NODES, 2, 2 });
+    virtual_program = run_program;
+    script_apply_named(0, "rates", ",\"triggers\":{\"schedules\":[{\"cron\":\"0/10 * * * * *\"}]}");
+    script_apply_named(0, "orders",
+                       ",\"triggers\":{\"schedules\":[{\"cron\":\"3/10 * * * * *\"}]}");
+    script_apply_named(0, "report", ",\"triggers\":{\"after\":[{\"job\":[\"rates\",\"orders\"]}]}");
+    first_period = virtual_wall_us(virtual_now_us()) / PERIOD_US + 2;
+    for (size_t fault = 0; fault < 2 * NODES; fault++) {
+        struct virtual_host *h = &virtual_hosts[fault % NODES];
+        pass_seconds(10 + rng_below(&rng, 10));
+        virtual_node_kill(h, rng_below(&rng, 2) == 0);
+        pass_seconds(2 + rng_below(&rng, 20));
+        virtual_node_start(h);
+        SCRIPT_AWAIT(virtual_node_is_ready(h));
+    }
+    const int64_t len = virtual_wall_us(virtual_now_us()) / PERIOD_US - first_period;
+    pass_seconds(60);
+    check_periods((size_t)len);
+    virtual_program = NULL;
+    virtual_cluster_stop();
+}
