@@ -11,7 +11,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { SKIPS_ROW_CAP = 256, MARK_LEN = 9, MARKS_MAX = 23 };
+enum { SKIPS_ROW_CAP = 256, MARK_LEN = 9, MARKS_MAX = 23, COUNTERS_MAX = 4096 };
 enum { WRITE_MS = 2000, WRITE_MAX = 64, WAITING_MAX = 4096, KEY_CAP = TABLE_KEY_MAX + 1 };
 
 struct firing {
@@ -26,6 +26,9 @@ struct firings {
     struct list waiting; /* struct firing: not written yet, the oldest first */
     struct map by_key;
     struct watch *watch;
+    /* The nodes that have rows of skips. Their counts stay valid when they leave. */
+    uint32_t counters[COUNTERS_MAX];
+    size_t counters_len;
     uint64_t write_ms;
     unsigned skips_written; /* since the last batch; the first WRITE_MAX do not wait for the next */
 };
@@ -164,14 +167,12 @@ void triggers_count_skipped_step(struct node *n, const struct triggers_follower 
 
     (void)format_trigger_id_key(f.key, step->job, RUN_TRIGGER_AFTER, t);
     (void)format_step_mark(mark, step);
-    bool is_counted = is_skip_already_counted(n, &f, n->id32, mark);
-    LIST_EACH (l, member_list(n)) {
-        is_counted = is_counted ||
-                     is_skip_already_counted(n, &f, LIST_ITEM(l, struct member, link)->id, mark);
+    for (size_t i = 0; i < n->firings->counters_len; i++) {
+        if (is_skip_already_counted(n, &f, n->firings->counters[i], mark)) {
+            return;
+        }
     }
-    if (!is_counted) {
-        increase_skip_count(n, &f, mark);
-    }
+    increase_skip_count(n, &f, mark);
 }
 
 /* Removes the steps with these marks from this node's count, if it has them. */
@@ -210,25 +211,52 @@ void triggers_uncount_skipped_step(struct node *n, const struct triggers_followe
     take_back_skips(n, key, t->created_us, format_step_mark(mark, step));
 }
 
+static void add_counter(struct firings *all, uint32_t node)
+{
+    for (size_t i = 0; i < all->counters_len; i++) {
+        if (all->counters[i] == node) {
+            return;
+        }
+    }
+    if (node != 0 && all->counters_len < COUNTERS_MAX) {
+        all->counters[all->counters_len++] = node;
+    }
+}
+
+/* Returns the id of the node whose skips the row counts, or 0 if it is another kind of row. */
+static uint32_t parse_counter(const struct table_row_view *row)
+{
+    const ptrdiff_t slash = str_rfind(row->key, '/');
+    struct str value = row->value;
+    uint64_t node = 0;
+    uint64_t count = 0;
+    int64_t created_us = 0;
+
+    if (slash < 0 || !parse_skip_row(&value, &count, &created_us) ||
+        str_u64(str_slice(row->key, (size_t)slash + 1, SIZE_MAX), &node) != 0) {
+        return 0;
+    }
+    return (uint32_t)node;
+}
+
 /* Two owners of a run count its end if neither has the other's row, as in a split or after a stop.
  * The node with the higher id takes its count back when the other row arrives. */
 static void on_skip_row_changed(void *arg, const struct table_row_view *row,
                                 const struct table_row_view *old)
 {
     struct node *n = arg;
-    const ptrdiff_t slash = row != NULL && !n->closing ? str_rfind(row->key, '/') : -1;
+    const uint32_t writer = row != NULL && !n->closing ? parse_counter(row) : 0;
     char key[KEY_CAP];
-    uint64_t writer = 0;
     uint64_t their_count = 0;
     int64_t created_us = 0;
 
-    if (slash < 0 || str_u64(str_slice(row->key, (size_t)slash + 1, SIZE_MAX), &writer) != 0 ||
-        writer >= n->id32 ||
-        str_copy(key, sizeof key, str_slice(row->key, 0, (size_t)slash)) != 0) {
+    if (writer == 0) {
         return;
     }
+    add_counter(n->firings, writer);
     struct str marks = row->value;
-    if (parse_skip_row(&marks, &their_count, &created_us)) {
+    if (writer < n->id32 && parse_skip_row(&marks, &their_count, &created_us)) {
+        (void)str_copy(key, sizeof key, str_slice(row->key, 0, (size_t)str_rfind(row->key, '/')));
         take_back_skips(n, key, created_us, marks);
     }
 }
@@ -256,13 +284,10 @@ void triggers_write_skip_count(const struct triggers_one *t, struct json_w *w)
     char key[KEY_CAP];
     const struct firing *f = map_get(
         &n->firings->by_key, format_trigger_id_key(key, t->job->name, t->kind->run, t->common));
-    uint64_t count =
-        read_skip_count(n, key, t->common->created_us, n->id32).count + (f != NULL ? f->skips : 0);
+    uint64_t count = f != NULL ? f->skips : 0;
 
-    LIST_EACH (l, member_list(n)) {
-        count +=
-            read_skip_count(n, key, t->common->created_us, LIST_ITEM(l, struct member, link)->id)
-                .count;
+    for (size_t i = 0; i < n->firings->counters_len; i++) {
+        count += read_skip_count(n, key, t->common->created_us, n->firings->counters[i]).count;
     }
     json_kv_u64(w, "skipped", count);
 }
@@ -395,8 +420,14 @@ static void on_job_deleted(struct node *n, const char *job)
 static int start_last_run_tracking(struct node *n, struct err *e)
 {
     struct firings *all = base_new(sizeof *all, "the triggers' last runs");
+    struct table_walk walk = { .type = TABLE_FIRED };
+    struct table_row_view row;
 
     n->firings = all;
+    add_counter(all, n->id32);
+    while (table_next(table_core(n->table), &walk, &row)) {
+        add_counter(all, parse_counter(&row));
+    }
     list_init(&all->waiting);
     map_init(&all->by_key, WAITING_MAX, sys_random_u64(), sys_random_u64());
     all->watch = watch_run(n, NULL, on_run_changed, n);

@@ -1,5 +1,6 @@
-/* Rounds of planned times on whole nodes, of which one after the other goes down. */
+/* The rounds of a fan-in on whole nodes, which die or leave. */
 #include "agent/jobs/uv_store.h"
+#include "agent/triggers/uv_triggers.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/scenario.h"
@@ -98,5 +99,49 @@ SCENARIO(each_period_has_one_round_while_nodes_die)
     pass_seconds(60);
     check_periods((size_t)len);
     virtual_program = NULL;
+    virtual_cluster_stop();
+}
+
+static void on_triggers_listed(void *arg, const struct answer_error *error, struct str text)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    assert_int_equal(json_parse(text.p, text.n, NULL, &doc, NULL), 0);
+    *(uint64_t *)arg = json_count(json_first(json_root(doc), "triggers"), "skipped");
+    is_read = true;
+}
+
+static uint64_t count_skips(size_t host)
+{
+    uint64_t count = 0;
+
+    is_read = false;
+    (void)virtual_be(&virtual_hosts[host]);
+    triggers_list(virtual_hosts[host].node, STR("report"), on_triggers_listed, &count);
+    (void)virtual_be(NULL);
+    SCRIPT_AWAIT(is_read);
+    return count;
+}
+
+SCENARIO(skipped_ends_stay_counted_when_their_node_is_gone)
+{
+    script_begin(&(struct script_cluster){ test_seed("rounds"), NODES, 2, 1 });
+    script_apply(0, "");
+    script_apply_named(0, "other", "");
+    script_apply_named(0, "report", ",\"triggers\":{\"after\":[{\"job\":[\"job\",\"other\"]}]}");
+    for (size_t i = 0; i < 3; i++) {
+        (void)script_accept(2, "");
+        pass_seconds(3);
+    }
+    assert_int_equal(count_skips(0), 2);
+    virtual_node_leave(&virtual_hosts[2]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[2]));
+    for (size_t host = 0; host < 2; host++) {
+        virtual_node_kill(&virtual_hosts[host], false);
+        SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+        virtual_node_start(&virtual_hosts[host]);
+    }
+    script_pass(60);
+    assert_int_equal(count_skips(0), 2);
     virtual_cluster_stop();
 }
