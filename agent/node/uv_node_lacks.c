@@ -157,10 +157,11 @@ static void write_notes(struct query *q, const struct trigger_set *set)
             lack(q, "after[%zu] is a join: it waits for the steps that follow the same run of '%s'",
                  i, origin);
         } else if (!a->refuses_rounds) {
-            lack(q,
-                 "after[%zu] counts rounds: it waits for any one run of each job. A join "
-                 "needs jobs that follow a common job",
-                 i);
+            lack(
+                q,
+                "after[%zu] counts rounds: it waits for one run of each job, of one period if all have schedules. A join "
+                "needs jobs that follow a common job",
+                i);
         }
     }
     if (has_notes) {

@@ -90,3 +90,13 @@ def test_an_older_run_that_ends_last_counts_after_a_restart(node):  # noqa: F811
     node.start()
     assert list_reports(node, 2) == [[x, y], [older, last]]
     assert list_triggers(node, "report")[0]["skipped"] == 0
+
+
+def test_an_end_that_waits_joins_its_period_when_all_jobs_get_schedules(node):  # noqa: F811
+    put(node, "orders", "true")
+    put(node, "rates", "true", triggers={"schedules": [{"cron": "0 1 1 * *"}]})
+    put(node, "report", "true", triggers={"after": [{"job": ["rates", "orders"]}]})
+    rates = fire(node, "rates", "03-01T01:00")
+    put(node, "orders", "true", triggers={"schedules": [{"cron": "0 2 1 * *"}]})
+    orders = fire(node, "orders", "03-01T02:00")
+    assert list_reports(node, 1) == [[rates, orders]]

@@ -136,6 +136,8 @@ static enum trigger_round_step advance_counted_round(struct triggers_fan_end *e,
     read_all_rounds(e->node, e->what.job, a, false, rounds);
     if (!e->is_counted) {
         e->is_counted = true;
+        e->revisions = 0;
+        e->pairing.last_us = 0;
         e->entry.number = e->stored.round >> 32 == hash ? (uint32_t)e->stored.round : 0;
         const bool is_known = trigger_round_find_end(rounds, &e->entry) != 0;
         if (is_known && e->what.user_retries != 0 && !e->is_reloaded) {
@@ -175,11 +177,16 @@ enum trigger_round_step triggers_advance_round(struct triggers_fan_end *e,
     if (!e->entry.is_unfit && triggers_advance_old_round(e, a, &step)) {
         return step;
     }
-    /* An end that has joined a counted round stays there if its jobs get schedules. */
-    if (is_planned && e->stored.round == 0) {
-        return triggers_advance_planned_round(e, a);
+    if (!is_planned) {
+        return advance_counted_round(e, a);
     }
-    return advance_counted_round(e, a);
+    /* The jobs have got their schedules since this end was counted. */
+    if (e->stored.round != 0 && advance_counted_round(e, a) == TRIGGER_ROUND_START) {
+        return TRIGGER_ROUND_START;
+    }
+    e->stored.round = 0;
+    e->is_counted = false;
+    return triggers_advance_planned_round(e, a);
 }
 
 enum trigger_round_step triggers_settle_round(struct triggers_fan_end *e,
