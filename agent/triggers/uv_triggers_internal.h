@@ -220,6 +220,9 @@ uint64_t triggers_count_past_occurrences(const struct node *n, const char *job,
 
 /* Returns the zone with this name, or else UTC, and then logs an error that names the job. */
 const struct trigger_zone *triggers_find_zone_or_utc(const char *job, const char *name);
+/* Did the schedule `id` itself fire the run, and not a user by hand? Only then is the run's request
+ * hash that of the idempotency key for its planned time. */
+bool triggers_is_firing_of_schedule(const struct run *run, struct str id);
 /* Has the schedule fired, missed or skipped this planned time, as far as this node knows? */
 bool triggers_is_schedule_past(const struct node *n, const char *job,
                                const struct trigger_schedule *s, int64_t planned_us);

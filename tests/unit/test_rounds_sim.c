@@ -10,11 +10,17 @@
 enum { NODES = 3, PERIOD_US = 10000000, PERIODS_MAX = 64 };
 
 static struct period {
-    struct ulid branches[2]; /* the runs that have succeeded */
-    struct ulid report;      /* the same */
+    bool has_succeeded[2];
+    struct ulid report; /* the run that has succeeded */
     struct run_inputs inputs;
     bool has_failed_report;
 } periods[PERIODS_MAX];
+/* A failover can give one planned time two runs. */
+static struct success {
+    struct ulid run;
+    int64_t planned_us;
+} successes[8 * PERIODS_MAX];
+static size_t successes_len;
 static int64_t first_period;
 static bool is_read;
 
@@ -43,7 +49,9 @@ static void on_runs_found(void *arg, int status, struct job_store_found *found)
         }
         struct period *p = &periods[index];
         if (strcmp(run->job, "report") != 0 && run->state == RUN_SUCCEEDED) {
-            p->branches[strcmp(run->job, "orders") == 0] = run->id;
+            p->has_succeeded[strcmp(run->job, "orders") == 0] = true;
+            assert_true(successes_len < ARRAY_LEN(successes));
+            successes[successes_len++] = (struct success){ run->id, run->scheduled_us };
         } else if (run->state == RUN_SUCCEEDED) {
             AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
             assert_true(ulid_is_zero(p->report) || ulid_eq(p->report, run->id));
@@ -55,11 +63,20 @@ static void on_runs_found(void *arg, int status, struct job_store_found *found)
     is_read = true;
 }
 
+static int64_t find_planned_time(struct ulid run)
+{
+    for (size_t i = 0; i < successes_len; i++) {
+        if (ulid_eq(successes[i].run, run)) {
+            return successes[i].planned_us;
+        }
+    }
+    return 0;
+}
+
 static void check_periods(size_t len)
 {
     static const struct run_filter filter = { .limit = JOB_STORE_LIST_MAX };
 
-    memset(periods, 0, sizeof periods);
     for (size_t host = 0; host < NODES; host++) {
         struct node *n = virtual_hosts[host].node;
         is_read = false;
@@ -67,10 +84,14 @@ static void check_periods(size_t len)
         SCRIPT_AWAIT(is_read);
     }
     for (const struct period *p = periods; p < periods + len; p++) {
-        const bool is_whole = !ulid_is_zero(p->branches[0]) && !ulid_is_zero(p->branches[1]);
+        const bool is_whole = p->has_succeeded[0] && p->has_succeeded[1];
         assert_int_equal(!ulid_is_zero(p->report), is_whole);
         assert_int_equal(p->has_failed_report, !is_whole);
-        assert_true(!is_whole || memcmp(p->inputs.runs, p->branches, sizeof p->branches) == 0);
+        if (is_whole) {
+            const int64_t start_us = (first_period + (p - periods)) * PERIOD_US;
+            assert_int_equal(find_planned_time(p->inputs.runs[0]), start_us);
+            assert_int_equal(find_planned_time(p->inputs.runs[1]), start_us + 3000000);
+        }
     }
 }
 

@@ -63,10 +63,10 @@ static void update_pairing(struct triggers_fan_end *e, const struct trigger_afte
     e->is_added = false;
 }
 
-/* Reads the entry's round, and adds the entry's end to it if should_add is set. */
+/* Reads the entry's round, and adds the entry's end unless its job has a fit end there already. */
 static struct trigger_round update_round(const struct triggers_fan_end *e,
                                          const struct trigger_after *a,
-                                         const struct trigger_round_entry *entry, bool should_add)
+                                         const struct trigger_round_entry *entry, bool may_replace)
 {
     const char *job = e->what.job;
     const char *kind = "time";
@@ -84,8 +84,8 @@ static struct trigger_round update_round(const struct triggers_fan_end *e,
     if (r.number != entry->number) {
         r = (struct trigger_round){ .number = entry->number };
     }
-    should_add |= ulid_is_zero(r.ends[entry->job][0].run);
-    if (should_add && trigger_round_add_planned_end(&r, entry)) {
+    if ((may_replace || r.ends[entry->job][0].rank == 0) &&
+        trigger_round_add_planned_end(&r, entry)) {
         triggers_write_round(e->node, job, a, kind, index, &r);
     }
     return r;
@@ -229,7 +229,9 @@ enum trigger_round_step triggers_advance_planned_round(struct triggers_fan_end *
     if (e->planned_us == 0 || e->entry.number == 0) {
         return unused;
     }
-    const struct trigger_round r = update_round(e, a, &e->entry, !e->is_added);
+    /* Only a user repeats a round. A time that has fired twice in a failover does not. */
+    const bool is_repeat = e->is_backfill || e->what.user_retries != 0;
+    const struct trigger_round r = update_round(e, a, &e->entry, is_repeat && !e->is_added);
     const uint32_t lacking = e->pairing.paired & ~trigger_round_list_fit_jobs(&r);
     const enum trigger_round_step step = trigger_round_judge(&r, e->pairing.paired, e->absent);
     e->is_added = true;

@@ -161,7 +161,7 @@ void triggers_advance_waiting_ends(struct node *n)
 
 void triggers_add_waiting_end(const struct run *run, const struct triggers_fan_end *end)
 {
-    static const uint8_t no_hash[sizeof run->request_hash];
+    char schedule[RUN_JOB_CAP];
     struct triggers_waiting *w = end->node->triggers->waiting;
     struct triggers_fan_end *e = base_open(&end->node->scope, sizeof *e, NULL);
 
@@ -171,7 +171,8 @@ void triggers_add_waiting_end(const struct run *run, const struct triggers_fan_e
     /* A schedule that is fired by hand without a time plans its run for the present microsecond. */
     if (run->trigger == RUN_TRIGGER_SCHEDULE && run->scheduled_us % SECOND_US == 0) {
         e->planned_us = run->scheduled_us;
-        e->is_backfill = memcmp(run->request_hash, no_hash, sizeof no_hash) == 0;
+        e->is_backfill =
+            !triggers_is_firing_of_schedule(run, str_of(run_read_trigger_id(run, schedule)));
     }
     if (list_empty(&w->held) && fitness_may_start_runs(e->node)) {
         advance_end(e);

@@ -97,9 +97,7 @@ static void drop_active_run(struct triggers_schedules *t, struct active *a)
     mem_free(a);
 }
 
-/* Did the schedule `id` itself fire the run, and not a user by hand? Only then is the run's request
- * hash that of the idempotency key for its planned time. */
-static bool is_firing_of_schedule(const struct run *run, struct str id)
+bool triggers_is_firing_of_schedule(const struct run *run, struct str id)
 {
     char key[TRIGGER_FIRING_KEY_CAP];
     uint8_t hash[32];
@@ -118,7 +116,7 @@ void triggers_count_adopted_firing(struct node *n, const struct run *run)
         return;
     }
     (void)run_read_trigger_id(run, id);
-    if (fitness_is_active(n) && is_firing_of_schedule(run, str_of(id))) {
+    if (fitness_is_active(n) && triggers_is_firing_of_schedule(run, str_of(id))) {
         triggers_count_firing(p, str_of(run->job), str_of(id), run->scheduled_us);
     }
 }
@@ -133,7 +131,7 @@ static void find_schedule_of_run(struct node *n, struct active *a, const struct 
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
         const struct str name = str_of(set->schedules[i].common.id);
-        if (is_firing_of_schedule(&run, name)) {
+        if (triggers_is_firing_of_schedule(&run, name)) {
             (void)str_copy(a->schedule, sizeof a->schedule, name);
         }
     }

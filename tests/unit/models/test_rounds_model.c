@@ -4,7 +4,7 @@
  * time or never, which covers late rows and splits. An owner may crash, and its end is then taken
  * up by either node, with or without the round's number in its outbox entry.
  *
- * By symmetry the first end is at node 0, and only the ends of X are taken up again.
+ * By symmetry the first end is at node 0.
  * An idempotency key names one run. That fails only if both sides of a split go on.
  */
 #include <stdio.h>
@@ -39,7 +39,7 @@ struct world {
     uint8_t jobs[ENDS];
     uint8_t times[ENDS]; /* planned times; 0: the rounds are counted */
     bool is_unfit[ENDS];
-    uint8_t crashes;
+    uint8_t crashing;  /* a bit for each end; one of them is taken up again */
     bool forgets_rows; /* a fault to be found: a received row replaces the known one */
 };
 
@@ -218,7 +218,7 @@ static void offer_crashes(struct explorer *x, const struct state *s, size_t i)
                                          .number = has_number ? s->ends[i].number : 0 };
             /* Without the number, the next owner relies on having caught up with the table. */
             for (size_t number = 1; !has_number && number < ROUNDS; number++) {
-                (void)send_row(&(struct world){ .crashes = 0 }, &next, 1U - owner, number);
+                (void)send_row(&(struct world){ .crashing = 0 }, &next, 1U - owner, number);
             }
             explorer_offer(x, &next, has_number ? "adopt" : "adopt_without_number", (int)i);
         }
@@ -245,7 +245,7 @@ static void expand(struct explorer *x, const void *state, void *arg)
             (phase == WAITING ? look : submit)(w, &next, i);
             explorer_offer(x, &next, phase == WAITING ? "look" : "submit", (int)i);
             is_at_rest &= memcmp(&next, s, sizeof next) == 0;
-            if (s->crashes < w->crashes && w->jobs[i] == 0) {
+            if (s->crashes == 0 && (w->crashing >> i & 1) != 0) {
                 offer_crashes(x, s, i);
             }
         }
@@ -272,15 +272,15 @@ static const char *find_broken_law(struct world w)
 
 TEST(counted_rounds_use_or_skip_each_end_once)
 {
-    assert_string_equal(find_broken_law((struct world){ .jobs = { 0, 0, 1, 1 }, .crashes = 1 }),
+    assert_string_equal(find_broken_law((struct world){ .jobs = { 0, 0, 1, 1 }, .crashing = 1 }),
                         "none");
-    assert_string_equal(find_broken_law((struct world){ .jobs = { 0, 0, 0, 1 }, .crashes = 1 }),
+    assert_string_equal(find_broken_law((struct world){ .jobs = { 0, 0, 0, 1 }, .crashing = 2 }),
                         "none");
 }
 
 TEST(rounds_of_planned_times_pair_one_period_in_any_order)
 {
-    const struct world w = { .jobs = { 0, 0, 1, 1 }, .times = { 1, 2, 1, 2 }, .crashes = 1 };
+    const struct world w = { .jobs = { 0, 0, 1, 1 }, .times = { 1, 2, 1, 2 }, .crashing = 3 };
 
     assert_string_equal(find_broken_law(w), "none");
 }
@@ -288,7 +288,7 @@ TEST(rounds_of_planned_times_pair_one_period_in_any_order)
 TEST(retries_of_both_branches_repeat_a_failed_round)
 {
     const struct world w = {
-        .jobs = { 0, 0, 1, 1 }, .times = { 1, 1, 1, 1 }, .is_unfit = { 1, 0, 1, 0 }, .crashes = 1
+        .jobs = { 0, 0, 1, 1 }, .times = { 1, 1, 1, 1 }, .is_unfit = { 1, 0, 1, 0 }, .crashing = 3
     };
 
     assert_string_equal(find_broken_law(w), "none");
@@ -296,7 +296,7 @@ TEST(retries_of_both_branches_repeat_a_failed_round)
 
 TEST(the_model_finds_what_rows_without_a_join_lose)
 {
-    const struct world w = { .jobs = { 0, 0, 1, 1 }, .crashes = 1, .forgets_rows = true };
+    const struct world w = { .jobs = { 0, 0, 1, 1 }, .crashing = 1, .forgets_rows = true };
 
     assert_string_not_equal(find_broken_law(w), "none");
 }
