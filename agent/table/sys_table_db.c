@@ -78,9 +78,6 @@ int table_db_open(const char *dir, struct table_db **ret, struct err *e)
     };
     struct table_db *db = mem_zalloc(sizeof *db);
 
-    if (db == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the cluster's shared state");
-    }
     db->db = (struct sys_sqlite){
         .name = "table.db", .sql = statements, .st = db->st, .len = ST_COUNT_
     };

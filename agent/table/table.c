@@ -10,34 +10,10 @@ enum { DAY_MS = 24 * 60 * 60 * 1000 };
 
 /* --- effects --- */
 
-static bool vector_room(void **v, size_t *cap, size_t len, size_t n, size_t size)
+static void *grow_vector(void *v, size_t *cap, size_t size)
 {
-    if (len + n <= *cap) {
-        return true;
-    }
-    size_t more = *cap != 0 ? *cap : 32;
-    while (more < len + n) {
-        more *= 2;
-    }
-    void *p = mem_realloc(*v, more * size);
-    if (p == NULL) {
-        return false;
-    }
-    *v = p;
-    *cap = more;
-    return true;
-}
-
-bool table_fx_room(struct table *t, size_t n)
-{
-    void *fx = t->fx;
-    void *garbage = t->garbage;
-    bool ok = vector_room(&fx, &t->fx_cap, t->fx_len, n, sizeof *t->fx);
-
-    t->fx = fx;
-    ok = ok && vector_room(&garbage, &t->garbage_cap, t->garbage_len, n, sizeof *t->garbage);
-    t->garbage = garbage;
-    return ok;
+    *cap = *cap != 0 ? *cap * 2 : 32;
+    return mem_realloc(v, *cap * size);
 }
 
 /* Defers the free to the next step, because this step's effects may still point into p. */
@@ -46,19 +22,16 @@ void table_garbage(struct table *t, void *p)
     if (p == NULL) {
         return;
     }
-    if (t->garbage_len == t->garbage_cap && !table_fx_room(t, 1)) {
-        t->fx_are_lost = true;
-        mem_free(p);
-        return;
+    if (t->garbage_len == t->garbage_cap) {
+        t->garbage = grow_vector(t->garbage, &t->garbage_cap, sizeof *t->garbage);
     }
     t->garbage[t->garbage_len++] = p;
 }
 
-static void add_effect(struct table *t, const struct table_effect *fx)
+void table_fx_add(struct table *t, const struct table_effect *fx)
 {
-    if (t->fx_len == t->fx_cap && !table_fx_room(t, 1)) {
-        t->fx_are_lost = true;
-        return;
+    if (t->fx_len == t->fx_cap) {
+        t->fx = grow_vector(t->fx, &t->fx_cap, sizeof *t->fx);
     }
     t->fx[t->fx_len++] = *fx;
 }
@@ -76,7 +49,7 @@ void table_fx_changed(struct table *t, const struct table_row *r, const struct t
         table_row_view(old, &fx.old);
     }
     if (fx.has_row || fx.has_old) {
-        add_effect(t, &fx);
+        table_fx_add(t, &fx);
     }
 }
 
@@ -84,7 +57,7 @@ static void persist(struct table *t, const struct table_record *record)
 {
     if (t->cfg.persist) {
         t->persist_seq++;
-        add_effect(t, &(struct table_effect){ .type = TABLE_FX_PERSIST, .record = *record });
+        table_fx_add(t, &(struct table_effect){ .type = TABLE_FX_PERSIST, .record = *record });
     }
 }
 
@@ -143,10 +116,7 @@ void table_begin(struct table *t, uint64_t now_ms, int64_t wall_ms)
 void table_end(struct table *t, struct table_effects *fx)
 {
     table_look_busy(t);
-    *fx = (struct table_effects){ .v = t->fx,
-                                  .n = t->fx_are_lost ? 0 : t->fx_len,
-                                  .persist_seq = t->persist_seq,
-                                  .are_lost = t->fx_are_lost };
+    *fx = (struct table_effects){ .v = t->fx, .n = t->fx_len, .persist_seq = t->persist_seq };
 }
 
 /* --- creation --- */
@@ -197,9 +167,6 @@ int table_new(const struct table_config *cfg, struct table **ret, struct err *e)
                        TABLE_NAME_MAX);
     }
     struct table *t = mem_zalloc(sizeof *t);
-    if (t == NULL) {
-        return err_set(e, -ENOMEM, "cannot create the cluster's shared state");
-    }
     t->cfg = *cfg;
     memcpy(t->name, cfg->name.p, cfg->name.n);
     t->cfg.name = (struct str){ t->name, cfg->name.n };

@@ -150,7 +150,7 @@ struct table_config {
 
 struct table;
 
-/* -ENOMEM, -EINVAL (name empty or too long). */
+/* -EINVAL (name empty or too long). */
 int table_new(const struct table_config *cfg, struct table **ret, struct err *e);
 struct table *table_free(struct table *t); /* NULL is fine; returns NULL */
 
@@ -244,9 +244,6 @@ struct table_effects {
     size_t n;
     /* number of the latest PERSIST effect; TABLE_EV_PERSISTED reports it back */
     uint64_t persist_seq;
-    /* Memory ran out for the effect of a change that was already made. The table now differs from
-     * its disk or its watchers, and n is 0. The caller must not go on with this table. */
-    bool are_lost;
 };
 
 /* --- writing --- */
@@ -257,7 +254,7 @@ struct table_effects {
  *   -EINVAL   no such type, wrong ownership for the call, key longer than TABLE_KEY_MAX
  *   -E2BIG    the value is longer than the type's value_max
  *   -EDQUOT   the type's rows_bytes would be exceeded, and the type does not evict old rows
- *   -ENOMEM   out of memory, or memory_max is reached
+ *   -ENOMEM   memory_max or TABLE_STREAMS_MAX is reached
  * A call that fails does not change the row. */
 
 /* Writes one of this node's own rows. The type must be node-owned or per origin. */
@@ -275,7 +272,7 @@ int table_put_again(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned 
 int table_delete(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, struct str key,
                  struct table_effects *fx, struct err *e);
 /* Removes a per-origin row of any owner from this node only, without a tombstone. Every node must
- * come to the same decision, because members that keep the row send it again. -ENOENT, -ENOMEM. */
+ * come to the same decision, because members that keep the row send it again. -ENOENT. */
 int table_drop_row(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type,
                    struct str owner, struct str key, struct table_effects *fx);
 /* Publishes at once the values that their type's interval_ms still holds back. Call it before a
@@ -285,7 +282,8 @@ int table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_
 /* --- loading --- */
 
 /* Loads one record from disk. Load all streams, then all rows, before the first step or write.
- * -EBADMSG: the record is invalid and was skipped; loading may continue. -ENOMEM. */
+ * -EBADMSG: the record is invalid and was skipped; loading may continue. -ENOMEM: too many streams.
+ */
 int table_load(struct table *t, int64_t wall_ms, const struct table_record *record);
 
 /* --- steps --- */

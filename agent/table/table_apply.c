@@ -149,11 +149,7 @@ static enum took take_row(struct table *t, struct table_stream *s, const struct 
         return TOOK_REFUSED;
     }
     struct table_row *row = table_row_new(t, r->type, r->flags, r->key, r->value);
-    if (row == NULL || table_row_reserve(t, r->type) != 0 || !table_fx_room(t, 8)) {
-        mem_free(row);
-        t->counters.refused_budget++;
-        return TOOK_REFUSED;
-    }
+    table_row_reserve(t, r->type);
     if (!number_is_free(t, s, r, old)) {
         mem_free(row);
         return TOOK_KNOWN;
@@ -240,7 +236,7 @@ static struct table_stream *stream_of(struct table *t, struct table_peer *from,
         return new_node_stream(t, from, sec, ret_old);
     }
     /* Do not create a stream that has no rows. */
-    if (sec->rows != 0 && table_fx_room(t, 4)) {
+    if (sec->rows != 0) {
         s = table_stream_new(t, sec->id, sec->kind, sec->name);
     }
     if (s != NULL) {

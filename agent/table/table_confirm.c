@@ -107,10 +107,7 @@ static void give_up(struct table *t, struct table_peer *p)
     table_confirm_release(t, p);
     CODE_PROBE(table_member_late);
     p->late = true;
-    if (table_fx_room(t, 1)) {
-        t->fx[t->fx_len++] =
-            (struct table_effect){ .type = TABLE_FX_LATE, .peer = table_peer_name(p) };
-    }
+    table_fx_add(t, &(struct table_effect){ .type = TABLE_FX_LATE, .peer = table_peer_name(p) });
 }
 
 static void repeat(struct table *t)

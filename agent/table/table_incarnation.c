@@ -87,8 +87,8 @@ static void restream(struct table *t, unsigned kind, bool restamp)
 
     t->own[kind] = NULL;
     struct table_stream *s = table_own_stream(t, kind);
-    if (s == NULL || !table_durable_room(t)) {
-        t->own[kind] = old; /* out of memory: a later step tries again */
+    if (s == NULL) {
+        t->own[kind] = old; /* too many streams: a later step tries again */
         return;
     }
     struct table_row *r;
@@ -230,7 +230,7 @@ static void sweep_rows(struct table *t, struct table_rows *a)
         struct table_stream *s = r->stream;
         bool deleted = (r->flags & TABLE_ROW_DELETED) != 0;
         bool over = table_expired(t, r->type, r->flags, r->clock) && r->version <= s->report &&
-                    !(deleted && s->doubtful) && table_fx_room(t, 4);
+                    !(deleted && s->doubtful);
         bool ours = !deleted && !t->stale && str_eq(table_row_owner(r), t->cfg.name);
         if (!over || ours) {
             a->oldest = r->clock < a->oldest ? r->clock : a->oldest;
@@ -256,7 +256,6 @@ int table_drop_row(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned t
     table_begin(t, now_ms, wall_ms);
     struct table_row *r = table_row_find(t, type, owner, key);
     int rc = r == NULL || (r->flags & TABLE_ROW_DELETED) != 0 ? -ENOENT : 0;
-    rc = rc == 0 && !table_fx_room(t, 4) ? -ENOMEM : rc;
     if (rc == 0) {
         struct table_stream *s = r->stream;
         table_fx_row(t, r, true);
@@ -290,10 +289,6 @@ static void sweep_streams(struct table *t)
         }
     }
     for (size_t i = 0; i < n; i++) {
-        if (!table_fx_room(t, 4)) {
-            t->empty_ms = 0; /* out of memory: scan again at the next sweep */
-            break;
-        }
         table_fx_stream(t, gone[i], true);
         table_stream_drop(t, gone[i]);
     }
@@ -359,10 +354,7 @@ static int load_row(struct table *t, const struct table_record *rec)
         return -EBADMSG;
     }
     struct table_row *r = table_row_new(t, rec->type, flags, rec->key, rec->value);
-    if (r == NULL || table_row_reserve(t, rec->type) != 0) {
-        mem_free(r);
-        return -ENOMEM;
-    }
+    table_row_reserve(t, rec->type);
     r->version = rec->version;
     r->clock = rec->clock;
     table_row_place(t, s, r, NULL);
@@ -445,7 +437,7 @@ static uint64_t find_seen(const struct table *t, uint64_t id)
     return most;
 }
 
-/* Returns false if out of memory. */
+/* Returns false if the table is full. */
 static bool record_seen(struct table *t, uint64_t id, uint64_t number)
 {
     char key[48];
@@ -496,7 +488,8 @@ static uint64_t find_seen_version(const struct table *t, const struct table_stre
 }
 
 /* Empties a doubtful stream. Rows that the members have never seen are published again. The members
- * have deleted the other rows. Returns false if out of memory; the remaining rows stay doubtful.
+ * have deleted the other rows. Returns false if the table is full; the remaining rows stay
+ * doubtful.
  *
  * Being in step covers only the stable plane, so it says nothing about a stream of profiles. Only
  * their origin deletes profiles: this node publishes all its own again, and fetches the others. */
@@ -533,7 +526,8 @@ static bool merge_doubtful(struct table *t, struct table_stream *s)
     return true;
 }
 
-/* Makes a doubtful stream valid again and publishes its rows. Returns false if out of memory. */
+/* Makes a doubtful stream valid again and publishes its rows. Returns false if the table is full.
+ */
 static bool revive_doubtful(struct table *t, struct table_stream *s)
 {
     if (map_add(&t->streams, (struct str){ (const char *)&s->id, sizeof s->id }, s) != 0) {
@@ -551,7 +545,7 @@ static bool revive_doubtful(struct table *t, struct table_stream *s)
 
 /* Clears t->stale, and decides about the doubtful rows, which the cluster may have deleted while
  * this node was down. `confirmed`: this node is in sync with a member that knows those deletes.
- * Without memory the node stays stale, and continues at the next comparison. */
+ * While the table is full the node stays stale, and continues at the next comparison. */
 static void unstale(struct table *t, bool confirmed)
 {
     if (!t->stale) {

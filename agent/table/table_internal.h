@@ -268,8 +268,7 @@ struct table {
 
     struct table_effect *fx;
     size_t fx_len, fx_cap;
-    bool fx_are_lost; /* table_effects.are_lost; never cleared */
-    void **garbage;   /* memory that this step's effects may point into; freed at the next step */
+    void **garbage; /* memory that this step's effects may point into; freed at the next step */
     size_t garbage_len, garbage_cap;
     uint64_t proposals_ms; /* when a whole burst of proposals of TCP is allowed again */
     struct table_counters counters;
@@ -321,12 +320,12 @@ uint64_t table_stream_budget(unsigned kind);
 /* --- table_rows.c --- */
 struct table_row *table_row_find(const struct table *t, unsigned type, struct str owner,
                                  struct str key);
-/* Allocates a row that is in no stream or index yet. Returns NULL if out of memory. */
+/* Allocates a row that is in no stream or index yet. */
 struct table_row *table_row_new(struct table *t, unsigned type, unsigned flags, struct str key,
                                 struct str value);
-/* Reserves space for one more row in the index and in the type's array. Returns 0 or -ENOMEM. */
-int table_row_reserve(struct table *t, unsigned type);
-/* Adds a row to the index. r->stream must be set, and table_row_reserve() must have succeeded. */
+/* Reserves space for one more row in the index and in the type's array. */
+void table_row_reserve(struct table *t, unsigned type);
+/* Adds a row to the index. r->stream must be set, and table_row_reserve() called. */
 void table_row_index(struct table *t, struct table_row *r);
 void table_row_unindex(struct table *t, struct table_row *r);
 uint64_t table_row_hash(const struct table_row *r); /* the same on every node */
@@ -338,7 +337,7 @@ uint64_t table_stream_id(struct str name, uint64_t epoch, unsigned kind);
 struct table_stream *table_stream_find(const struct table *t, uint64_t id);
 /* If the stream is cluster-owned and has no rows, schedules the check for its expiry. */
 void table_stream_empty(struct table *t, const struct table_stream *s);
-/* Creates and registers an empty stream. Returns NULL if out of memory or there are too many. */
+/* Creates and registers an empty stream. Returns NULL if there are too many. */
 struct table_stream *table_stream_new(struct table *t, uint64_t id, unsigned kind, struct str name);
 /* Drops the stream and its remaining rows, with a CHANGED effect for each row. */
 void table_stream_drop(struct table *t, struct table_stream *s);
@@ -493,11 +492,9 @@ void table_on_delta(struct table *t, struct table_peer *from, struct cur *c, boo
 bool table_is_refused(const struct table *t, uint64_t id);
 
 /* --- table_write.c --- */
-/* Returns this node's stream of the kind, and creates it if needed. NULL: out of memory. */
+/* Returns this node's stream of the kind, and creates it if needed. NULL: too many streams. */
 struct table_stream *table_own_stream(struct table *t, unsigned kind);
-bool table_durable_room(struct table *t);
-/* Publishes the stream's last write once it is durable. table_durable_room() must have
- * succeeded. */
+/* Publishes the stream's last write once it is durable. */
 void table_await_disk(struct table *t, struct table_stream *s, const struct table_durable *change);
 void table_notify_up_to(struct table *t, struct table_stream *s, uint64_t version);
 void table_clock_seen(struct table *t, uint64_t clock);
@@ -544,9 +541,7 @@ bool table_knows_deletes(const struct table *t);
  * and discards the previous effects, and table_end() last, which fills *fx. */
 void table_begin(struct table *t, uint64_t now_ms, int64_t wall_ms);
 void table_end(struct table *t, struct table_effects *fx);
-/* Reserves n effects, before a change that can still be refused. Returns false if out of memory.
- * Without a reservation the functions below allocate, and set fx_are_lost if that fails. */
-bool table_fx_room(struct table *t, size_t n);
+void table_fx_add(struct table *t, const struct table_effect *fx);
 void table_garbage(struct table *t, void *p); /* frees p at the next step */
 void table_fx_changed(struct table *t, const struct table_row *r, const struct table_row *old);
 void table_fx_row(struct table *t, const struct table_row *r, bool drop);

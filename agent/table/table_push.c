@@ -49,16 +49,16 @@ void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk)
 
 void table_send_by(struct table *t, struct str peer, struct buf *bytes, bool bulk, bool reliable)
 {
-    if (buf_error(bytes) != 0 || !table_fx_room(t, 2)) {
+    if (buf_error(bytes) != 0) {
         buf_release(bytes);
-        return; /* out of memory: drop the message; the protocol recovers */
+        return; /* too long: drop the message; the protocol recovers */
     }
     size_t n = bytes->len;
     char *p = buf_take(bytes);
     table_garbage(t, p);
-    t->fx[t->fx_len++] = (struct table_effect){
-        .type = TABLE_FX_SEND, .peer = peer, .bytes = { p, n }, .reliable = reliable
-    };
+    table_fx_add(
+        t, &(struct table_effect){
+               .type = TABLE_FX_SEND, .peer = peer, .bytes = { p, n }, .reliable = reliable });
     (bulk ? &t->bulk : &t->small)->left -= (int64_t)(n + PACKET_HEAD);
     t->counters.sent_messages++;
     t->counters.sent_bytes += n;
@@ -79,9 +79,6 @@ static struct table_peer *peer_add(struct table *t, struct str name)
         return NULL;
     }
     struct table_peer *p = mem_zalloc(sizeof *p + name.n);
-    if (p == NULL) {
-        return NULL;
-    }
     p->up_at = SIZE_MAX;
     p->name_len = (uint8_t)name.n;
     memcpy(p->name, name.p, name.n);
@@ -110,13 +107,8 @@ int table_peer_up(struct table *t, struct str name, bool speaks)
         return 0;
     }
     if (t->up_len == t->up_cap) {
-        size_t cap = t->up_cap != 0 ? t->up_cap * 2 : 16;
-        struct table_peer **up = mem_realloc(t->up, cap * sizeof *up);
-        if (up == NULL) {
-            return -ENOMEM;
-        }
-        t->up = up;
-        t->up_cap = cap;
+        t->up_cap = t->up_cap != 0 ? t->up_cap * 2 : 16;
+        t->up = mem_realloc(t->up, t->up_cap * sizeof *t->up);
     }
     /* Insert the peer at a random position, so that table_partner() may pick it before it has gone
      * through all the other peers. */

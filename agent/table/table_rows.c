@@ -55,9 +55,6 @@ struct table_row *table_row_new(struct table *t, unsigned type, unsigned flags, 
 {
     struct table_row *r = mem_alloc(sizeof *r + key.n + value.n);
 
-    if (r == NULL) {
-        return NULL;
-    }
     *r = (struct table_row){ .value_len = (uint32_t)value.n,
                              .key_len = (uint8_t)key.n,
                              .type = (uint8_t)type,
@@ -68,14 +65,11 @@ struct table_row *table_row_new(struct table *t, unsigned type, unsigned flags, 
     return r;
 }
 
-static int index_grow(struct table *t)
+static void index_grow(struct table *t)
 {
     size_t cap = t->index_cap != 0 ? t->index_cap * 2 : INDEX_FIRST;
     struct table_row **slots = mem_calloc(cap, sizeof *slots);
 
-    if (slots == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i < t->index_cap; i++) {
         struct table_row *r = t->index[i];
         if (r != NULL) {
@@ -89,29 +83,19 @@ static int index_grow(struct table *t)
     mem_free(t->index);
     t->index = slots;
     t->index_cap = cap;
-    return 0;
 }
 
-int table_row_reserve(struct table *t, unsigned type)
+void table_row_reserve(struct table *t, unsigned type)
 {
     struct table_rows *a = &t->types[type];
 
     if (t->index_len >= t->index_cap / 4 * 3) {
-        int rc = index_grow(t);
-        if (rc != 0) {
-            return rc;
-        }
+        index_grow(t);
     }
     if (a->n == a->cap) {
-        size_t cap = a->cap != 0 ? a->cap * 2 : ARRAY_FIRST;
-        struct table_row **v = mem_realloc(a->v, cap * sizeof *v);
-        if (v == NULL) {
-            return -ENOMEM;
-        }
-        a->v = v;
-        a->cap = cap;
+        a->cap = a->cap != 0 ? a->cap * 2 : ARRAY_FIRST;
+        a->v = mem_realloc(a->v, a->cap * sizeof *a->v);
     }
-    return 0;
 }
 
 static uint64_t row_cost(const struct table_row *r)

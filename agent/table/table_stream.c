@@ -36,9 +36,6 @@ struct table_stream *table_stream_new(struct table *t, uint64_t id, unsigned kin
 {
     struct table_stream *s = mem_zalloc(sizeof *s + name.n);
 
-    if (s == NULL) {
-        return NULL;
-    }
     s->id = id;
     s->kind = (uint8_t)kind;
     s->name_len = (uint8_t)name.n;

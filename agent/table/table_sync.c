@@ -385,13 +385,8 @@ struct wants {
 static void want_add(struct wants *w, uint64_t id, uint64_t version)
 {
     if (w->n == w->cap && w->cap < WANTS_MAX) {
-        size_t cap = w->cap != 0 ? w->cap * 2 : 64;
-        struct table_entry *v = mem_realloc(w->v, cap * sizeof *v);
-        if (v == NULL) {
-            return;
-        }
-        w->v = v;
-        w->cap = cap;
+        w->cap = w->cap != 0 ? w->cap * 2 : 64;
+        w->v = mem_realloc(w->v, w->cap * sizeof *w->v);
     }
     if (w->n < w->cap) {
         w->v[w->n++] = (struct table_entry){ .id = id, .version = version };
@@ -628,7 +623,7 @@ static void give(struct table *t, struct table_peer *to, struct wants *w, bool b
     struct buf message;
     bool whole = true;
 
-    if (o == NULL || w->n == 0 || (!may_compare(t, 0) && t->bulk.left <= 0)) {
+    if (w->n == 0 || (!may_compare(t, 0) && t->bulk.left <= 0)) {
         return;
     }
     for (size_t i = 0; i < w->n; i++) {
@@ -663,11 +658,11 @@ static size_t read_entries(struct cur *c, enum table_part part, struct table_ent
     size_t len = n < max ? (size_t)n : max;
     struct table_entry *v = mem_calloc(len + 1, sizeof *v);
 
-    for (size_t i = 0; v != NULL && i < len; i++) {
+    for (size_t i = 0; i < len; i++) {
         table_read_entry(c, part, &v[i]);
     }
     *ret = v;
-    return v != NULL ? len : 0;
+    return len;
 }
 
 /* Adds to give_it the streams that the member lacks altogether: those which are in a bucket that

@@ -44,11 +44,11 @@ int table_own_nodes(struct table *t)
     return 0;
 }
 
-/* Returns this node's stream of the kind, or NULL if out of memory. Its cluster-owned streams are
- * created here, at their first write. */
+/* Returns this node's stream of the kind, or NULL if there are too many. Its cluster-owned streams
+ * are created here, at their first write. */
 struct table_stream *table_own_stream(struct table *t, unsigned kind)
 {
-    if (t->own[kind] == NULL && table_fx_room(t, 4)) {
+    if (t->own[kind] == NULL) {
         uint64_t parts[3] = { t->cfg.epoch, ++t->streams_made, kind };
         uint64_t id = map_hash(t->cfg.entropy, t->cfg.node_id, parts, sizeof parts);
         t->own[kind] = table_stream_new(t, id, kind, t->cfg.name);
@@ -66,21 +66,6 @@ struct table_stream *table_own_stream(struct table *t, unsigned kind)
 static bool waits_for_disk(const struct table *t, const struct table_stream *s)
 {
     return t->cfg.persist && (s->kind & TABLE_KIND_CLUSTER) != 0;
-}
-
-bool table_durable_room(struct table *t)
-{
-    if (t->durable_len < t->durable_cap) {
-        return true;
-    }
-    size_t cap = t->durable_cap != 0 ? t->durable_cap * 2 : 16;
-    struct table_durable *v = mem_realloc(t->durable, cap * sizeof *v);
-    if (v == NULL) {
-        return false;
-    }
-    t->durable = v;
-    t->durable_cap = cap;
-    return true;
 }
 
 void table_notify_up_to(struct table *t, struct table_stream *s, uint64_t version)
@@ -135,6 +120,10 @@ void table_on_persisted(struct table *t, uint64_t seq)
 void table_await_disk(struct table *t, struct table_stream *s, const struct table_durable *change)
 {
     if (waits_for_disk(t, s)) {
+        if (t->durable_len == t->durable_cap) {
+            t->durable_cap = t->durable_cap != 0 ? t->durable_cap * 2 : 16;
+            t->durable = mem_realloc(t->durable, t->durable_cap * sizeof *t->durable);
+        }
         struct table_durable *d = &t->durable[t->durable_len++];
         *d = *change;
         d->seq = t->persist_seq;
@@ -160,19 +149,6 @@ static uint64_t date_write(struct table *t, const struct table_row *old)
     return clock;
 }
 
-/* Returns a new row, with all the memory reserved that publish() needs; NULL: out of memory. */
-static struct table_row *prepare_row(struct table *t, unsigned type, unsigned flags, struct str key,
-                                     struct str value)
-{
-    struct table_row *r = table_row_new(t, type, flags, key, value);
-
-    if (r == NULL || table_row_reserve(t, type) != 0 || !table_fx_room(t, 8) ||
-        !table_durable_room(t)) {
-        return mem_free(r);
-    }
-    return r;
-}
-
 /* Adds r to this node's stream s in place of `old` (may be NULL), gives r a version, and emits the
  * effects. Members get the row once it is durable. */
 static void publish(struct table *t, struct table_stream *s, struct table_row *r,
@@ -186,6 +162,7 @@ static void publish(struct table *t, struct table_stream *s, struct table_row *r
         change.taken = table_row_hash(old);
     }
     r->version = ++s->version;
+    table_row_reserve(t, r->type);
     table_row_place(t, s, r, old);
     table_stream_changed(t, s);
     table_fx_row(t, r, false);
@@ -262,10 +239,10 @@ static int write_row(struct table *t, const struct table_type_info *i, unsigned 
     if (rc != 0 && (flags & TABLE_ROW_DELETED) == 0) {
         return rc;
     }
-    struct table_row *r = s != NULL ? prepare_row(t, type, flags, key, value) : NULL;
-    if (r == NULL) {
+    if (s == NULL) {
         return err_set(e, -ENOMEM, "cannot write %s '%.*s'", i->name, STR_ARG(key));
     }
+    struct table_row *r = table_row_new(t, type, flags, key, value);
     r->clock = date_write(t, old);
     publish(t, s, r, old);
     return 0;
@@ -277,12 +254,11 @@ int table_republish(struct table *t, struct table_row *old)
         return -EPERM;
     }
     struct table_stream *s = table_own_stream(t, old->stream->kind);
-    struct table_row *r =
-        s != NULL ? prepare_row(t, old->type, old->flags, table_row_key(old), table_row_value(old))
-                  : NULL;
-    if (r == NULL) {
+    if (s == NULL) {
         return -ENOMEM;
     }
+    struct table_row *r =
+        table_row_new(t, old->type, old->flags, table_row_key(old), table_row_value(old));
     /* A row keeps its date, so that later writes win. A tombstone of that date has expired. */
     const bool keeps_date = (old->flags & TABLE_ROW_DELETED) == 0 && !table_is_ahead(t, old->clock);
     r->clock = keeps_date ? old->clock : date_write(t, old);
@@ -384,15 +360,12 @@ static void staged_remove(struct table *t, struct table_staged *g)
     mem_free(g);
 }
 
-/* Starts an interval of wait_ms during which the row is not published. NULL: out of memory. */
+/* Starts an interval of wait_ms during which the row is not published. NULL: too many. */
 static struct table_staged *staged_begin(struct table *t, unsigned type, struct str key,
                                          uint64_t wait_ms)
 {
     struct table_staged *g = mem_zalloc(sizeof *g + 1 + key.n);
 
-    if (g == NULL) {
-        return NULL;
-    }
     heap_node_init(&g->node);
     g->type = (uint8_t)type;
     g->key_len = (uint8_t)key.n;
@@ -421,19 +394,15 @@ static uint64_t wait_of(struct table *t, const struct table_type_info *i)
     return spread(t, i->yields ? i->interval_ms : table_interval_ms(t, i));
 }
 
-static int staged_set(const struct table *t, struct table_staged *g, struct str value)
+static void staged_set(const struct table *t, struct table_staged *g, struct str value)
 {
     char *copy = mem_dup(value.n != 0 ? value.p : "", value.n != 0 ? value.n : 1);
 
-    if (copy == NULL) {
-        return -ENOMEM;
-    }
     mem_free(g->value);
     g->value = copy;
     g->value_len = value.n;
     g->since_ms = g->waits ? g->since_ms : t->now_ms;
     g->waits = true;
-    return 0;
 }
 
 /* Called when a row may be published again: publishes the value that has been waiting and starts
@@ -517,13 +486,15 @@ static int put_owned(struct table *t, unsigned type, struct str key, struct str 
     if (g != NULL) {
         make_room(t, i, type, key, value);
         int rc = check_budget(t, i, type, key, value, own_row(t, i, type, key), e);
-        rc = rc != 0 ? rc : staged_set(t, g, value);
-        return rc == -ENOMEM ? err_set(e, rc, "cannot write %s '%.*s'", i->name, STR_ARG(key)) : rc;
+        if (rc == 0) {
+            staged_set(t, g, value);
+        }
+        return rc;
     }
     uint64_t before = t->own[table_kind_of(i)] != NULL ? t->own[table_kind_of(i)]->version : 0;
     int rc = write_row(t, i, type, key, value, 0, e);
     if (rc == 0 && i->interval_ms != 0 && t->own[table_kind_of(i)]->version != before) {
-        /* Start the row's interval. If memory runs out, the next write is just published without
+        /* Start the row's interval. If too many rows wait, the next write is just published without
          * waiting. */
         (void)staged_begin(t, type, key, wait_of(t, i));
     }

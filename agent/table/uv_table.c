@@ -196,10 +196,6 @@ static void begin_batch(struct table_shell *s)
     }
     s->batch =
         scope_alloc(&s->scope, sizeof *s->batch + s->kept_len * sizeof s->batch->records[0], NULL);
-    if (s->batch == NULL) {
-        loop_timer_start(&s->retry, TABLE_RETRY_MS, 0);
-        return;
-    }
     s->batch->db = s->db;
     s->batch->seq = s->durable_seq;
     LIST_EACH (i, &s->kept) {
@@ -240,14 +236,6 @@ static void on_incarnation(struct loop_timer *t)
     begin_batch(s);
 }
 
-/* Skipping a record would let the disk claim rows that it does not have. After a restart the node
- * loads the last transaction, and gets newer rows from the members. */
-static _Noreturn void abort_out_of_memory(void)
-{
-    log_error("out of memory while storing the cluster's shared state: aborting");
-    insist_failed("INSIST", "memory", __FILE__, __LINE__);
-}
-
 /* May the record wait for a later transaction? A write of this node is followed by the record of
  * its own stream, which may not. */
 static bool may_record_wait(const struct table_record *r)
@@ -263,9 +251,6 @@ static void keep(struct table_shell *s, const struct table_record *r, uint64_t s
     struct table_kept *k =
         mem_alloc(sizeof *k + 2 + r->owner.n + r->key.n + r->writer.n + r->value.n);
 
-    if (k == NULL) {
-        abort_out_of_memory();
-    }
     k->r = *r;
     k->seq = seq;
     struct str *slices[] = { &k->r.owner, &k->r.key, &k->r.writer, &k->r.value };
@@ -341,9 +326,6 @@ static void carry_out(struct table_shell *s, const struct table_effects *fx)
     uint64_t now = loop_now_ms(s->loop);
     uint64_t seq = s->persist_seq;
 
-    if (fx->are_lost) {
-        abort_out_of_memory();
-    }
     s->telling = true;
     for (size_t i = 0; i < fx->n; i++) {
         switch (fx->v[i].type) {
@@ -453,13 +435,10 @@ void table_on_message(struct table_shell *s, struct str from, struct str bytes, 
 /* --- writes --- */
 
 static int keep_for_later(struct table_shell *s, const struct table_later *what, struct str key,
-                          struct str value, struct err *e)
+                          struct str value)
 {
     struct table_later *l = mem_alloc(sizeof *l + key.n + value.n);
 
-    if (l == NULL) {
-        return err_set(e, -ENOMEM, "cannot write to the cluster's shared state");
-    }
     *l = *what;
     l->key_n = key.n;
     l->value_n = value.n;
@@ -479,7 +458,7 @@ int table_write_node(struct table_shell *s, unsigned type, struct str key, struc
     }
     if (s->telling) {
         const struct table_later later = { .op = TABLE_LATER_NODE, .type = type };
-        return keep_for_later(s, &later, key, value, e);
+        return keep_for_later(s, &later, key, value);
     }
     int rc = table_put_node(s->core, loop_now_ms(s->loop), wall_ms(), type, key, value, &fx, e);
     carry_out(s, &fx);
@@ -523,12 +502,9 @@ static int write_shared(struct table_shell *s, write_fn *fn, unsigned type, stru
             .done = done,
             .arg = arg,
         };
-        return keep_for_later(s, &later, key, value, e);
+        return keep_for_later(s, &later, key, value);
     }
     struct table_waiter *w = mem_zalloc(sizeof *w);
-    if (w == NULL) {
-        return err_set(e, -ENOMEM, "cannot write to the cluster's shared state");
-    }
     list_init(&w->link);
     w->done = done;
     w->arg = arg;
@@ -569,9 +545,6 @@ static int await_round(struct table_shell *s, bool needs_profiles, table_done_fn
         return -ECANCELED;
     }
     struct table_waiter *w = mem_alloc(sizeof *w);
-    if (w == NULL) {
-        return -ENOMEM;
-    }
     *w = (struct table_waiter){
         .needs_round = true, .needs_profiles = needs_profiles, .done = done, .arg = arg
     };
@@ -630,14 +603,9 @@ static void write_later(struct table_shell *s, const struct table_later *l)
         return;
     }
     struct table_waiter *w = mem_zalloc(sizeof *w);
-    if (w != NULL) {
-        list_init(&w->link);
-        w->done = l->done;
-        w->arg = l->arg;
-        w->status = rc;
-        list_push_back(&s->answers, &w->link);
-        loop_defer_post(s->loop, &s->answer);
-    }
+    *w = (struct table_waiter){ .done = l->done, .arg = l->arg, .status = rc };
+    list_push_back(&s->answers, &w->link);
+    loop_defer_post(s->loop, &s->answer);
 }
 
 void table_forget(struct table_shell *s, const void *arg)
@@ -786,9 +754,6 @@ int table_start(const struct table_options *opt, struct table_shell **ret, struc
 {
     struct table_shell *s = mem_zalloc(sizeof *s);
 
-    if (s == NULL) {
-        return err_set(e, -ENOMEM, "cannot create the cluster's shared state");
-    }
     s->loop = opt->loop;
     s->send = opt->send;
     s->send_arg = opt->send_arg;

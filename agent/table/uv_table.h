@@ -74,7 +74,7 @@ int table_remove(struct table_shell *s, unsigned type, struct str key, table_don
 int table_rewrite(struct table_shell *s, unsigned type, struct str key, struct str value,
                   struct err *e);
 /* Calls done() when all of this node's writes so far are durable and confirmed by the members. If
- * it returns -ENOMEM or -ECANCELED, done() is not called. With done NULL, the call only sends the
+ * it returns -ECANCELED, done() is not called. With done NULL, the call only sends the
  * writes to all members as soon as they are durable. */
 int table_confirm(struct table_shell *s, table_done_fn *done, void *arg);
 /* Like table_confirm(), for a node that is about to stop: also publishes the values that wait for
@@ -127,7 +127,7 @@ void table_on_message(struct table_shell *s, struct str from, struct str bytes, 
  * rows sorted by type, owner and key. type 0 means all; `after` is "" or the previous page's
  * "next"; limit is 1 to 1,000. JSON values are shown as they are, other text as a string, and
  * binary values as {"base64": …} of the first 1,024 bytes. Values of private types are omitted.
- * -EINVAL: `after` is not a valid cursor. -ENOMEM. */
+ * -EINVAL: `after` is not a valid cursor. */
 int table_json(const struct table_shell *s, unsigned type, struct str after, size_t limit,
                struct buf *out);
 /* Appends the agent_table_… metrics in Prometheus text format. */

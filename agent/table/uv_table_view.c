@@ -178,9 +178,6 @@ int table_json(const struct table_shell *s, unsigned type, struct str after, siz
         return rc;
     }
     p.v = mem_calloc(p.limit, sizeof *p.v);
-    if (p.v == NULL) {
-        return -ENOMEM;
-    }
     for (unsigned k = 1; k < TABLE_TYPES; k++) {
         struct table_walk walk = { .type = k };
         while ((type == 0 || type == k) && table_next(s->core, &walk, &r)) {

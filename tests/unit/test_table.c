@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "agent/table/table_internal.h"
-#include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/scenario.h"
@@ -575,7 +574,6 @@ TEST(repair)
     struct table_row *r = table_row_find(t, TABLE_JOB, STR(""), STR("a"));
     assert_non_null(r);
     struct table_stream *s = r->stream;
-    assert_true(table_fx_room(t, 4));
     table_row_remove(t, r);
     table_stream_rehash(t, s);
     world_run(w, 2 * MINUTE);
@@ -763,52 +761,6 @@ TEST(bad_messages)
     table_free(t);
 }
 
-/* Every allocation fails once: an error or a message that comes again, never a wrong row. */
-TEST(no_memory)
-{
-    struct captured c = { .n = 0 };
-
-    capture_writer("x", 0, &c);
-    for (long n = 0; n < 200; n++) {
-        struct table *t = NULL;
-        struct table_config cfg = { .name = STR("r"), .epoch = 1, .entropy = 9, .seed = 1 };
-        mem_fail_after(n, 0);
-        if (table_new(&cfg, &t, NULL) == 0) {
-            struct table_effects fx;
-            event(t,
-                  (struct table_event){ .type = TABLE_EV_MEMBER, .peer = STR("x"), .speaks = true },
-                  NULL);
-            (void)table_put(t, 1000, 1790000000000, TABLE_JOB, STR("own"), STR("1"), &fx, NULL);
-            (void)table_put_node(t, 1000, 1790000000000, TABLE_LOAD, STR(""), STR("1"), &fx, NULL);
-            for (size_t i = 0; i < c.n; i++) {
-                event(t,
-                      (struct table_event){ .type = TABLE_EV_MESSAGE,
-                                            .now_ms = 2000 + i,
-                                            .peer = STR("x"),
-                                            .bytes = { c.bytes[i], c.len[i] } },
-                      NULL);
-            }
-        }
-        mem_fail_after(-1, 0);
-        for (size_t i = 0; t != NULL && i < c.n; i++) {
-            event(t,
-                  (struct table_event){ .type = TABLE_EV_MEMBER, .peer = STR("x"), .speaks = true },
-                  NULL);
-            event(t,
-                  (struct table_event){ .type = TABLE_EV_MESSAGE,
-                                        .now_ms = 3000 + i,
-                                        .peer = STR("x"),
-                                        .bytes = { c.bytes[i], c.len[i] } },
-                  NULL);
-        }
-        assert_true(t == NULL || table_get(t, TABLE_JOB, STR(""), STR("d"), NULL));
-        table_free(t);
-    }
-    for (size_t i = 0; i < c.n; i++) {
-        test_free(c.bytes[i]);
-    }
-}
-
 /* Returns a table with `rows` rows of node x. They arrived one at a time, so no step has needed
  * room for that many effects. */
 static struct table *receive_node_rows(size_t rows)
@@ -842,31 +794,24 @@ static struct table *receive_node_rows(size_t rows)
     return r;
 }
 
-TEST(a_step_without_memory_has_all_its_effects_or_reports_their_loss)
+TEST(all_rows_of_a_reaped_member_are_reported)
 {
-    enum { ROWS = 100, TRIES = 20 };
+    enum { ROWS = 100 };
     const struct table_event reap = { .type = TABLE_EV_MEMBER,
                                       .member = TABLE_MEMBER_REAPED,
                                       .peer = STR("x"),
                                       .now_ms = 2000 * ROWS,
                                       .wall_ms = 1790000000000 + 2000 * ROWS };
-    size_t losses = 0;
+    struct table *t = receive_node_rows(ROWS);
+    struct table_effects fx;
+    size_t removed = 0;
 
-    for (int n = 0; n < TRIES; n++) {
-        struct table *t = receive_node_rows(ROWS);
-        struct table_effects fx;
-        size_t removed = 0;
-        mem_fail_after(n / 2, n % 2);
-        table_step(t, &reap, &fx);
-        mem_fail_after(-1, 0);
-        for (size_t i = 0; i < fx.n; i++) {
-            removed += fx.v[i].type == TABLE_FX_CHANGED && str_eqs(fx.v[i].old.value, "1");
-        }
-        assert_int_equal(removed, fx.are_lost ? 0 : ROWS);
-        losses += fx.are_lost;
-        table_free(t);
+    table_step(t, &reap, &fx);
+    for (size_t i = 0; i < fx.n; i++) {
+        removed += fx.v[i].type == TABLE_FX_CHANGED && str_eqs(fx.v[i].old.value, "1");
     }
-    assert_in_range(losses, 1, TRIES - 1);
+    assert_int_equal(removed, ROWS);
+    table_free(t);
 }
 
 /* Returns the table of "r", back from a long absence with a row of which its member "x" knows
@@ -904,24 +849,20 @@ static struct table *return_with_unseen_row(unsigned type, struct captured *sync
     return r;
 }
 
-TEST(an_unseen_row_survives_a_return_without_memory)
+TEST(an_unseen_row_survives_a_repeated_sync)
 {
-    for (long n = 0; n < 20; n++) {
-        struct captured sync = { .n = 0 };
-        struct table *t = return_with_unseen_row(TABLE_JOB, &sync);
-        const struct table_event ev = { .type = TABLE_EV_MESSAGE,
-                                        .peer = STR("x"),
-                                        .bytes = { sync.bytes[0], sync.len[0] } };
-        assert_int_equal(sync.n, 1);
-        mem_fail_after(n, 0);
-        event(t, ev, NULL);
-        mem_fail_after(-1, 0);
-        event(t, ev, NULL);
-        assert_false(t->stale);
-        assert_true(table_get(t, TABLE_JOB, STR(""), STR("unseen"), NULL));
-        test_free(sync.bytes[0]);
-        table_free(t);
-    }
+    struct captured sync = { .n = 0 };
+    struct table *t = return_with_unseen_row(TABLE_JOB, &sync);
+    const struct table_event ev = { .type = TABLE_EV_MESSAGE,
+                                    .peer = STR("x"),
+                                    .bytes = { sync.bytes[0], sync.len[0] } };
+    assert_int_equal(sync.n, 1);
+    event(t, ev, NULL);
+    event(t, ev, NULL);
+    assert_false(t->stale);
+    assert_true(table_get(t, TABLE_JOB, STR(""), STR("unseen"), NULL));
+    test_free(sync.bytes[0]);
+    table_free(t);
 }
 
 /* Equal seeds, equal traces. */

@@ -204,7 +204,7 @@ static void copy_outputs_to_payload(void *p)
         return;
     }
     AUTO_MEM char *piece = mem_alloc(TRIGGER_INPUT_PIECE);
-    job->rc = piece == NULL ? -ENOMEM : 0;
+    job->rc = 0;
     while (job->rc == 0 && job->source < job->sources_len) {
         job->rc = copy_source_outputs(job, piece);
     }
@@ -495,9 +495,7 @@ static void list_source_outputs(struct making *m)
 
     s->parts_len = run_is_batch(r) ? r->batch_len : 1;
     s->parts = mem_calloc(s->parts_len, sizeof *s->parts);
-    if (s->parts == NULL) {
-        report_error(m, -ENOMEM, "list the payload's parts");
-    } else if (run_is_batch(r)) {
+    if (run_is_batch(r)) {
         runs_list_results(m->node, scope_of(m), r, s->parts, on_batch_results_listed, m);
     } else {
         s->parts[0] = (struct runs_result){ r->output_bytes, r->files_bytes, 0,
@@ -618,9 +616,7 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
     job->dirs = n->dirs;
     job->fd = -1;
     job->bytes_max = n->settings.http.max_body_bytes;
-    if (a->when != NULL && (job->when = trigger_after_copy_condition(a)) == NULL) {
-        base_out_of_memory("a condition");
-    }
+    job->when = a->when != NULL ? trigger_after_copy_condition(a) : NULL;
     for (; job->sources_len < a->jobs_len; job->sources_len++) {
         const struct triggers_source *from = &args->sources[job->sources_len];
         struct source *s = &job->sources[job->sources_len];
