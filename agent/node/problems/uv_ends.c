@@ -23,8 +23,19 @@ enum {
 };
 #define SUFFIX "/end"
 
-/* Only a new end is known to be dated by this machine. Any other keeps its time, which is never
- * ahead of the table's. A node of 0.6.0 compares the ends' own times, and would write back. */
+/* Converts the time of an end, which its executor has dated, to the table's clock. */
+static int64_t stamp_end(const struct node *n, const struct run *run)
+{
+    const struct table *t = table_core(n->table);
+    const int64_t ahead_us = table_read_comparison(t, str_of(run->node)).heard_ahead_ms * 1000;
+    const int64_t now_us = sys_wall_us();
+    const int64_t here_us = run->ended_us - ahead_us;
+
+    return (here_us < now_us ? here_us : now_us) + table_clock_lead_ms(t) * 1000;
+}
+
+/* An old end keeps its time, since the clocks may have changed; that time is not ahead of the
+ * table's. So does any end beside a node of 0.6.0, which would write its own order back. */
 struct node_end node_end_from_run(const struct node *n, const struct run *run, bool is_new)
 {
     struct node_end end = { .ended_us = run->ended_us,
@@ -32,7 +43,7 @@ struct node_end node_end_from_run(const struct node *n, const struct run *run, b
                             .is_new = is_new };
 
     if (is_new && cluster_supports_protocol(n, PROTOCOL_0_7)) {
-        end.stamp_us += table_clock_lead_ms(table_core(n->table)) * 1000;
+        end.stamp_us = stamp_end(n, run);
     }
     if (run->trigger == RUN_TRIGGER_SCHEDULE || run->trigger == RUN_TRIGGER_AFTER) {
         end.planned_us = run->scheduled_us;
