@@ -15,6 +15,16 @@ bool trigger_has_period(const struct trigger_set *set)
     return false;
 }
 
+static int64_t count_bits(uint64_t bits)
+{
+    int64_t count = 0;
+
+    for (; bits != 0; bits &= bits - 1) {
+        count++;
+    }
+    return count;
+}
+
 static int64_t count_yearly_times(const struct trigger_cron *c)
 {
     struct trigger_cron midnights = *c;
@@ -29,8 +39,7 @@ static int64_t count_yearly_times(const struct trigger_cron *c)
            at_s < counted_year_s + YEAR_S) {
         days++;
     }
-    return days * __builtin_popcount(c->hours) * __builtin_popcountll(c->minutes) *
-           __builtin_popcountll(c->seconds);
+    return days * count_bits(c->hours) * count_bits(c->minutes) * count_bits(c->seconds);
 }
 
 /* Returns the job's time that is closest to at_us, or the time 0. Of two equally close times it
