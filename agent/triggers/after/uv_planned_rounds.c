@@ -136,7 +136,7 @@ static bool search_lacking_runs(struct triggers_fan_end *e, const struct trigger
         (e->is_backfill && (sys_wall_us() - e->stored.ended_us) / SECOND_US < BACKFILL_WAIT_S)) {
         return true;
     }
-    for (uint8_t row = 0; row < a->jobs_len; row++) {
+    for (size_t row = 0; row < a->jobs_len; row++) {
         if ((lacking >> row & 1) == 0) {
             continue;
         }
@@ -148,7 +148,7 @@ static bool search_lacking_runs(struct triggers_fan_end *e, const struct trigger
         }
         if (triggers_is_schedule_past(e->node, x->name, s, time.at_us)) {
             struct search *search = base_open(scope_of(e), sizeof *search, NULL);
-            *search = (struct search){ e, e->revisions, row };
+            *search = (struct search){ e, e->revisions, (uint8_t)row };
             e->ask_ms = now_ms + ASK_MS;
             (void)trigger_format_firing_key(str_of(x->name), str_of(s->common.id), time.at_us, key);
             runs_find_by_idempotency_key(e->node, scope_of(search), str_of(key), on_run_found,
