@@ -35,21 +35,17 @@ static int order(uint64_t a, uint64_t b)
     return a < b ? -1 : a > b ? 1 : 0;
 }
 
-/* Breaks a tie between two records of a run that agree in epoch, end time, attempt and owner, by
- * comparing their other fields. Records that are equal in these too count as the same record on
- * every node. */
+/* Test 9 of replica.h. Bodies that are equal in these fields too count as the same. */
 static int cmp_rest(const struct run *a, const struct run *b)
 {
     int c = order(a->state, b->state);
 
-    c = c != 0 ? c : order(a->outbox.version, b->outbox.version);
     c = c != 0 ? c : order((uint64_t)a->started_us, (uint64_t)b->started_us);
     c = c != 0 ? c : order(a->launch_boot, b->launch_boot);
     c = c != 0 ? c : order((uint64_t)a->placed_us, (uint64_t)b->placed_us);
     c = c != 0 ? c : order(a->reason, b->reason);
     c = c != 0 ? c : order((uint64_t)a->exit_code + 1, (uint64_t)b->exit_code + 1);
     c = c != 0 ? c : order((uint64_t)a->queued_us, (uint64_t)b->queued_us);
-    c = c != 0 ? c : order(a->cancel_asked, b->cancel_asked);
     c = c != 0 ? c : order(a->retries, b->retries);
     c = c != 0 ? c : order(a->output_bytes, b->output_bytes);
     c = c != 0 ? c : strcmp(a->node, b->node);
@@ -89,48 +85,103 @@ bool job_replica_is_same_end(const struct run *a, const struct run *b)
            a->attempt == b->attempt;
 }
 
+/* Tests 1 to 7 of replica.h. */
+static int cmp_stage(const struct run *a, const struct run *b)
+{
+    REQUIRE(ulid_eq(a->id, b->id));
+    if (a->user_retries != b->user_retries) {
+        return order(a->user_retries, b->user_retries);
+    }
+    if (rank_of(a) != rank_of(b)) {
+        return order(rank_of(a), rank_of(b));
+    }
+    if (a->reclaims != b->reclaims) {
+        return order(a->reclaims, b->reclaims);
+    }
+    if (has_standing_end(a) != has_standing_end(b)) {
+        return order(has_standing_end(a), has_standing_end(b));
+    }
+    if (a->epoch != b->epoch) {
+        return order(a->epoch, b->epoch);
+    }
+    if (run_is_ended(a) != run_is_ended(b)) {
+        return order(run_is_ended(a), run_is_ended(b));
+    }
+    if (run_is_ended(a) && a->ended_us != b->ended_us) {
+        return order((uint64_t)b->ended_us, (uint64_t)a->ended_us); /* the earlier end wins */
+    }
+    if (a->attempt != b->attempt) {
+        return order(a->attempt, b->attempt);
+    }
+    /* The state is not compared. It goes back when a node has no capacity after all, so two owners
+     * could each yield to a record that the other sent at a different time. */
+    return order(run_owner(a), run_owner(b));
+}
+
+bool job_replica_is_same_stage(const struct run *a, const struct run *b)
+{
+    return cmp_stage(a, b) == 0;
+}
+
 int job_replica_cmp(const struct run *a, const struct run *b)
 {
-    bool ended_a = run_is_ended(a);
-    bool ended_b = run_is_ended(b);
-    int c = order(a->user_retries, b->user_retries);
+    const int stage = cmp_stage(a, b);
 
-    REQUIRE(ulid_eq(a->id, b->id));
-    c = c != 0 ? c : order(rank_of(a), rank_of(b));
-    c = c != 0 ? c : order(a->reclaims, b->reclaims);
-    c = c != 0 ? c : order(has_standing_end(a), has_standing_end(b));
-    c = c != 0 ? c : order(a->epoch, b->epoch);
-    c = c != 0 ? c : order(ended_a, ended_b);
-    if (c == 0 && ended_a) {
-        c = order((uint64_t)b->ended_us, (uint64_t)a->ended_us); /* the earlier end wins */
+    if (stage != 0) {
+        return stage;
     }
-    c = c != 0 ? c : order(a->attempt, b->attempt);
-    /* Compare the owner before the state. The state goes back when a node has no capacity after
-     * all, so two owners could each yield to a record that the other sent at a different time. */
-    c = c != 0 ? c : order(run_owner(a), run_owner(b));
-    return c != 0 ? c : cmp_rest(a, b);
+    if (a->seq != b->seq) {
+        return order(a->seq, b->seq);
+    }
+    return cmp_rest(a, b);
 }
 
-enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come)
+/* One version has two contents only if the owner's disk was restored from a backup. */
+static int cmp_outbox(const struct run_outbox *a, const struct run_outbox *b)
 {
-    if (have->epoch == come->epoch && run_owner(have) == run_owner(come)) {
-        if (job_replica_is_same_end(have, come) && come->outbox.version > have->outbox.version) {
-            return JOB_REPLICA_TAKE;
-        }
-        if (run_is_ended(have)) {
-            return run_is_ended(come) ? JOB_REPLICA_SAME : JOB_REPLICA_STALE;
-        }
-        return run_is_ended(come) || come->attempt >= have->attempt ? JOB_REPLICA_TAKE
-                                                                    : JOB_REPLICA_STALE;
+    if (a->version != b->version) {
+        return order(a->version, b->version);
     }
-    int c = job_replica_cmp(have, come);
-    return c < 0 ? JOB_REPLICA_TAKE : c == 0 ? JOB_REPLICA_SAME : JOB_REPLICA_STALE;
+    if (a->len != b->len) {
+        return order(a->len, b->len);
+    }
+    if (a->dropped != b->dropped) {
+        return order(a->dropped, b->dropped);
+    }
+    return memcmp(a->entries, b->entries, a->len * sizeof a->entries[0]);
 }
 
-bool job_replica_drops_cancel(const struct run *have, const struct run *come)
+/* A lower epoch wins only for what its owner has stored without knowing of the higher epoch: a
+ * user's retry, a reclaim or an end. */
+static bool may_replace_higher_epoch(const struct run *winner, const struct run *loser)
 {
-    return have->cancel_asked && !come->cancel_asked && !run_is_ended(come) &&
-           have->user_retries == come->user_retries;
+    return winner->user_retries > loser->user_retries || winner->reclaims > loser->reclaims ||
+           has_standing_end(winner);
+}
+
+struct job_replica_joined job_replica_join(struct run *have, const struct run *come)
+{
+    struct job_replica_joined joined = { .has_new_body = job_replica_cmp(come, have) > 0 };
+    const struct run *loser = come;
+    struct run replaced;
+
+    if (joined.has_new_body) {
+        replaced = *have;
+        loser = &replaced;
+        *have = *come;
+    }
+    INSIST(have->user_retries >= loser->user_retries);
+    INSIST(have->epoch >= loser->epoch || may_replace_higher_epoch(have, loser));
+    /* An ended record keeps the request too, because an unfinished record may yet replace it. */
+    if (loser->cancel_asked && !have->cancel_asked && loser->user_retries == have->user_retries) {
+        have->cancel_asked = 1;
+        joined.has_gained = true;
+    }
+    if (job_replica_is_same_stage(have, loser) && cmp_outbox(&loser->outbox, &have->outbox) > 0) {
+        have->outbox = loser->outbox;
+        joined.has_gained = true;
+    }
+    return joined;
 }
 
 bool job_replica_doubled(const struct run *stands, const struct run *other)
@@ -159,6 +210,7 @@ void job_replica_take_over(struct run *r, uint32_t successor, const uint32_t *re
     REQUIRE(n <= RUN_REPLICA_NODES_MAX && !run_is_ended(r));
     r->epoch++;
     r->owner = successor;
+    r->seq = 0;
     run_set_replica_nodes(r, replica_nodes, n);
 }
 

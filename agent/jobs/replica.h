@@ -7,7 +7,8 @@
  * its successor is the first live replica node. It takes over with epoch + 1; the epoch is a
  * fencing token.
  *
- * Of two records of one run, the winner is decided by these tests, in order:
+ * Two records of one run are merged by job_replica_join(). The result has the *body* of one of
+ * them, which is everything but the cancel and the outbox. These tests choose it, in order:
  *
  *   1. more retries requested by a user
  *   2. a cancel, then a success
@@ -16,9 +17,11 @@
  *   5. the higher epoch
  *   6. an end over no end, and the earlier of two ends
  *   7. the later attempt, then the greater owner id
- *   8. the remaining fields (state, outbox version, …), so that arrival order decides nothing
+ *   8. the higher `seq`, which the owner raises with every message
+ *   9. the remaining fields, for records without a `seq`
  *
- * This is a total order, so merging is commutative, associative and idempotent.
+ * A request to cancel stays until a user retries the run. The outbox goes with the body, except
+ * that its higher version stays if tests 1 to 7 find no difference.
  *
  * Within one epoch an owner's record never goes from ended to not ended: a retry that a user
  * requests begins a new epoch.
@@ -49,22 +52,20 @@ bool job_replica_ends_round(const struct run *r, uint32_t open_round);
  */
 bool job_replica_enough(size_t alive, uint64_t replicas_min);
 
-/* Compares two records of the same run, in a total order. Returns a positive value if a wins, a
- * negative value if b wins, and 0 if they are equal. */
+/* Compares the bodies of two records of the same run, in a total order. Returns a positive value if
+ * a wins, a negative value if b wins, and 0 if they are equal. */
 int job_replica_cmp(const struct run *a, const struct run *b);
+/* Do tests 1 to 7 find no difference? Then one owner has written both records about one attempt. */
+bool job_replica_is_same_stage(const struct run *a, const struct run *b);
 
-enum job_replica_verdict {
-    JOB_REPLICA_TAKE, /* the incoming record replaces the stored one */
-    JOB_REPLICA_SAME, /* the incoming record has nothing new */
-    JOB_REPLICA_STALE /* the stored record wins, and the sender is notified */
+struct job_replica_joined {
+    bool has_new_body; /* the body is that of `come` */
+    bool has_gained;   /* the record that lost has added a cancel or a later outbox */
 };
-/* Decides whether the record `come`, sent by the run's owner, replaces the stored record `have`.
- * Within one epoch the same owner's update is accepted unless its attempt is older; once the run
- * has ended, only its outbox (pending call-backs and job starts) can change. */
-enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come);
-/* Returns true if the stored record `have` has a request to cancel the run, and the incoming record
- * `come` lacks that request although the run has neither ended nor been retried by a user. */
-bool job_replica_drops_cancel(const struct run *have, const struct run *come);
+/* Merges `come` into *have. The resulting record does not depend on the order in which records
+ * arrive, or on how often: the join is commutative, associative and idempotent. */
+struct job_replica_joined job_replica_join(struct run *have, const struct run *come);
+
 /* Of two records of a run, `stands` won and `other` lost. Returns true if `other` has ended under
  * another owner or epoch, with an outcome that `stands` does not share and that no user has asked
  * to replace. Such a record is kept and counted. */
@@ -91,7 +92,8 @@ enum job_replica_said {
     JOB_REPLICA_KEPT,    /* the record is durable here, or was known already */
     JOB_REPLICA_WANTED,  /* the run's document and payload are needed, too */
     JOB_REPLICA_REFUSED, /* the stored record wins; it is returned in `stands` */
-    /* the record is stored as a replica, and this node no longer owns the run */
+    /* This node no longer owns the run. The record is stored as a replica, unless it was forwarded
+     * without a document that this node lacks. */
     JOB_REPLICA_DEMOTED,
 };
 
@@ -100,6 +102,8 @@ struct job_replica {
     struct run run;
     struct str record; /* `run` as text, from run_to_record() */
     bool full;         /* the message included `spec` and `payload` */
+    /* The record is a copy that may be old: it has not come in a request of its owner. */
+    bool is_forwarded;
     /* The record names this node as the owner. `said` is then JOB_REPLICA_KEPT and nothing changes,
      * except that an ended record replaces a replica of another owner's record (our disk was lost)
      * or our own unended record (our disk was restored from a backup). */
@@ -116,8 +120,8 @@ struct job_replica {
     bool restored; /* if `own` was set: the store now has the ended record as this node's own */
     bool doubled;  /* two owners each ended the run; the losing record is kept separately */
     uint8_t doubled_state; /* if so: the enum run_state of that record */
-    /* This node had stored a request to cancel the run, and the incoming record lacked it. The
-     * store has kept the request, and the caller must send it to the run's owner. */
+    /* Only the record that lost had a request to cancel the run. The replica here has the request
+     * now, and the caller must send it to the run's owner. */
     bool owner_lacks_cancel;
     /* if `said` is KEPT and the owner changed: the previous owner, which must be notified */
     uint32_t former;

@@ -5,20 +5,18 @@
 
 #include <stdint.h>
 
+#include "common/buf.h"
 #include "common/ids.h"
-#include "common/rendezvous.h"
 
 struct job_replica_hash {
     struct ulid id;
     uint64_t hash;
 };
 
-/* Hashes the text from run_to_record(). All nodes get the same value, which is never 0. */
-static inline uint64_t job_replica_hash_record(struct str record)
-{
-    const uint64_t hash = rendezvous_key(record);
-
-    return hash != 0 ? hash : 1;
-}
+/* Writes the text from run_to_record() with another `seq`. */
+void job_replica_write_numbered(struct buf *out, struct str record, uint64_t seq);
+/* Hashes the text from run_to_record() without its `seq`, so that a replica has the hash of the
+ * owner's record. All nodes get the same value, which is never 0. */
+uint64_t job_replica_hash_record(struct str record);
 
 #endif

@@ -188,6 +188,11 @@ bool run_is_ended(const struct run *r)
 
 bool run_has_other_document(const struct run *a, const struct run *b)
 {
+    /* Release 0.6.0 drops the checksum. */
+    if (a->payload_checksum != b->payload_checksum && a->payload_checksum != 0 &&
+        b->payload_checksum != 0) {
+        return true;
+    }
     return a->revision != b->revision || a->variant != b->variant ||
            strcmp(a->image, b->image) != 0;
 }

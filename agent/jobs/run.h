@@ -426,6 +426,9 @@ struct run {
     uint64_t log_bytes;
     uint64_t files_bytes; /* size of the tar file with the result files; 0: there is none */
     uint64_t files_count; /* entries in that tar file */
+    /* In a replica: orders the records that one owner has sent (replica.h). The owner's own record
+     * has 0, and so has a record from release 0.6.0. */
+    uint64_t seq;
     /* The nodes besides the owner that keep the run's record and payload, in order of succession.
      * Each value is 32 bits of a node's id, as in the run's id. */
     uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
@@ -618,7 +621,8 @@ void run_move(struct run *r, enum run_state to, int64_t now_us);
 void run_set_start_time(struct run *r, int64_t started_us);
 bool run_is_ended(const struct run *r);
 /* Do two records of a run have different documents, as after a retry with the current revision?
- * The revision does not always tell: both sides of a network split can use one number. */
+ * The revision does not always tell: both sides of a network split can use one number. Another
+ * payload counts too. */
 bool run_has_other_document(const struct run *a, const struct run *b);
 bool run_has_ended_unsuccessfully(const struct run *r); /* a cancelled run counts too */
 /* Resets an ended run to how it was just before it ended. This is for clients that must not see the

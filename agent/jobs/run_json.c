@@ -540,6 +540,7 @@ const struct fields_row run_fields[] = {
     RUN(incarnation, "inc", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(launch_boot, "launch_boot", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(payload_checksum, "payload_checksum", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
+    RUN(seq, "seq", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT), /* last: see replica_hash.h */
     FIELDS_END,
 };
 

@@ -12,11 +12,13 @@
 enum { SELF = 7 };
 
 /* A record on its way in, as its sender would write it. full: with document and payload. */
-static struct job_replica replicate(struct fixture *f, const struct run *run, const char *payload)
+static struct job_replica receive(struct fixture *f, const struct run *run, const char *payload,
+                                  bool is_forwarded)
 {
     AUTO_BUF struct buf text = BUF_INIT(65536);
     struct job_replica v = { .run = *run,
                              .full = payload != NULL,
+                             .is_forwarded = is_forwarded,
                              .own = run->owner == SELF,
                              .spec = STR("{\"image\":\"team/x:1\"}") };
     struct json_w w;
@@ -29,6 +31,11 @@ static struct job_replica replicate(struct fixture *f, const struct run *run, co
     await(f, 1);
     assert_int_equal(f->status, 0);
     return v;
+}
+
+static struct job_replica replicate(struct fixture *f, const struct run *run, const char *payload)
+{
+    return receive(f, run, payload, false);
 }
 
 static int adopt(struct fixture *f, struct run run)
@@ -171,7 +178,91 @@ static void on_copy(void *arg, int status, const struct run *run, const struct j
     struct fixture *f = arg;
 
     (void)str_copy(f->names[0], sizeof f->names[0], payload);
+    if (status == 0) {
+        f->run = *run;
+    }
     on_done(arg, status);
+}
+
+static int read_replica(struct fixture *f, struct ulid id)
+{
+    assert_int_equal(job_store_get_replica(f->s, NULL, id, on_copy, f), 0);
+    await(f, 1);
+    return f->status;
+}
+
+TEST(a_late_message_undoes_nothing_but_brings_its_cancel)
+{
+    struct fixture *f = make();
+    struct run late = new_run(f, "", T0);
+
+    late.owner = 9;
+    late.seq = 1;
+    struct run running = late;
+    running.state = RUN_RUNNING;
+    running.seq = 2;
+    assert_int_equal(replicate(f, &running, "x").said, JOB_REPLICA_KEPT);
+    assert_int_equal(replicate(f, &late, NULL).said, JOB_REPLICA_REFUSED);
+    late.cancel_asked = 1;
+    assert_true(receive(f, &late, NULL, true).owner_lacks_cancel);
+    assert_int_equal(read_replica(f, late.id), 0);
+    assert_true(f->run.state == RUN_RUNNING && f->run.cancel_asked);
+    unmake(f);
+}
+
+TEST(an_owner_that_sends_no_seq_is_followed_in_the_order_of_arrival)
+{
+    struct fixture *f = make();
+    struct run queued = new_run(f, "", T0);
+
+    queued.owner = 9;
+    struct run placed = queued;
+    placed.state = RUN_PLACED;
+    placed.seq = 5;
+    assert_int_equal(replicate(f, &placed, "x").said, JOB_REPLICA_KEPT);
+    assert_int_equal(replicate(f, &queued, NULL).said, JOB_REPLICA_KEPT);
+    assert_int_equal(read_replica(f, queued.id), 0);
+    assert_int_equal(f->run.state, RUN_QUEUED);
+    unmake(f);
+}
+
+TEST(a_record_is_never_stored_with_the_payload_of_another_creation)
+{
+    struct fixture *f = make();
+    struct run first = new_run(f, "", T0);
+
+    first.owner = 9;
+    first.payload_bytes = 1;
+    first.payload_checksum = run_compute_checksum(STR("1"));
+    struct run second = first;
+    second.owner = 11;
+    second.epoch = 2;
+    second.payload_checksum = run_compute_checksum(STR("2"));
+    assert_int_equal(replicate(f, &first, "1").said, JOB_REPLICA_KEPT);
+    assert_int_equal(replicate(f, &second, NULL).said, JOB_REPLICA_WANTED);
+    assert_int_equal(replicate(f, &second, "2").said, JOB_REPLICA_KEPT);
+    assert_int_equal(replicate(f, &first, "1").said, JOB_REPLICA_REFUSED);
+    assert_int_equal(read_replica(f, first.id), 0);
+    assert_int_equal(f->run.epoch, 2);
+    assert_string_equal(f->names[0], "2");
+    unmake(f);
+}
+
+/* A refusal has no document, and the new owner may not know of this node. */
+TEST(an_owner_yields_to_a_record_of_another_revision)
+{
+    struct fixture *f = make();
+    struct run r = new_run(f, "", T0);
+
+    assert_int_equal(accept_run(f, &r, ""), 0);
+    r.owner = 9;
+    r.epoch = 2;
+    r.revision++;
+    assert_int_equal(replicate(f, &r, NULL).said, JOB_REPLICA_WANTED);
+    assert_int_equal(receive(f, &r, NULL, true).said, JOB_REPLICA_DEMOTED);
+    assert_int_equal(get(f, r.id), -ENOENT);
+    assert_int_equal(read_replica(f, r.id), -ENOENT);
+    unmake(f);
 }
 
 /* It learns first that another node owns the run now, and is then sent all of it: whoever takes the

@@ -6,8 +6,10 @@
 
 #include "agent/cluster/peer_replica.h"
 #include "agent/jobs/replica.h"
+#include "agent/jobs/replica_hash.h"
 #include "common/buf.h"
 #include "common/mem.h"
+#include "common/rendezvous.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
@@ -91,6 +93,78 @@ static struct run record_of(uint16_t user_retries, uint32_t epoch, enum run_stat
     return r;
 }
 
+/* Does the body of `come` replace that of `have`? */
+static bool replaces(struct run have, const struct run *come)
+{
+    return job_replica_join(&have, come).has_new_body;
+}
+
+static struct run join(struct run have, const struct run *come)
+{
+    (void)job_replica_join(&have, come);
+    return have;
+}
+
+/* A record that differs from `like` in a few members, so that every test of the order decides. */
+static void vary_run(struct rng *r, const struct run *like, struct run *ret)
+{
+    struct run other;
+
+    random_retried_run(r, &other);
+    *ret = below(r, 3) == 0 ? other : *like;
+    if (below(r, 2) == 0 && !run_is_ended(ret) && !run_is_ended(&other)) {
+        ret->state = other.state;
+    }
+    run_set_replica_nodes(ret, other.replica_nodes, other.replica_nodes_len);
+    ret->seq = below(r, 3);
+    ret->cancel_asked = below(r, 3) == 0;
+    ret->outbox.version = (uint32_t)below(r, 3);
+    ret->outbox.len = 1;
+    ret->outbox.entries[0].state = (uint8_t)below(r, 2);
+}
+
+static void assert_same_record(struct run a, struct run b)
+{
+    assert_int_equal(job_replica_cmp(&a, &b), 0);
+    assert_int_equal(a.cancel_asked, b.cancel_asked);
+    assert_int_equal(a.outbox.version, b.outbox.version);
+    assert_int_equal(a.outbox.entries[0].state, b.outbox.entries[0].state);
+}
+
+TEST(the_join_is_commutative_associative_and_idempotent)
+{
+    struct rng r;
+    struct run like, a, b, c;
+
+    rng_init(&r, test_seed("replica join"));
+    for (int i = 0; i < 30000; i++) {
+        random_retried_run(&r, &like);
+        vary_run(&r, &like, &a);
+        vary_run(&r, &like, &b);
+        vary_run(&r, &like, &c);
+        struct run ab = join(a, &b);
+        const struct run bc = join(b, &c);
+        assert_same_record(ab, join(b, &a));
+        assert_same_record(join(ab, &c), join(a, &bc));
+        assert_same_record(join(a, &a), a);
+        const struct job_replica_joined again = job_replica_join(&ab, &b);
+        assert_false(again.has_new_body || again.has_gained);
+    }
+}
+
+TEST(a_cancel_stays_until_a_retry)
+{
+    struct run cancelled = record_of(0, 1, RUN_RUNNING);
+    const struct run lost = record_of(0, 2, RUN_LOST);
+    const struct run adopted = record_of(0, 3, RUN_RUNNING);
+    const struct run retried = record_of(1, 3, RUN_QUEUED);
+
+    cancelled.cancel_asked = 1;
+    assert_true(join(adopted, &cancelled).cancel_asked);
+    assert_true(join(join(cancelled, &lost), &adopted).cancel_asked);
+    assert_false(join(retried, &cancelled).cancel_asked);
+}
+
 TEST(an_end_that_was_told_stands)
 {
     /* Each record beats all that come before it. */
@@ -108,8 +182,8 @@ TEST(an_end_that_was_told_stands)
             assert_true(job_replica_cmp(&v[i], &v[k]) > 0);
         }
     }
-    assert_int_equal(job_replica_judge(&v[2], &v[4]), JOB_REPLICA_TAKE);
-    assert_int_equal(job_replica_judge(&v[4], &v[3]), JOB_REPLICA_STALE);
+    assert_true(replaces(v[2], &v[4]));
+    assert_false(replaces(v[4], &v[3]));
     assert_true(job_replica_doubled(&v[4], &v[3]));
 }
 
@@ -176,8 +250,8 @@ TEST(an_adopted_end_is_no_second_end)
         adopted.epoch++;
         adopted.owner++;
         before.outbox.version = 5;
-        assert_int_equal(job_replica_judge(&before, &adopted), JOB_REPLICA_TAKE);
-        assert_int_equal(job_replica_judge(&adopted, &before), JOB_REPLICA_STALE);
+        assert_true(replaces(before, &adopted));
+        assert_false(replaces(adopted, &before));
         assert_false(job_replica_doubled(&adopted, &before));
     }
 }
@@ -192,8 +266,10 @@ TEST(a_replica_takes_a_newer_outbox)
     entry.state = RUN_OUTBOX_DELIVERED;
     assert_true(run_outbox_mark(&done.outbox, &entry));
     assert_true(run_has_open_outbox(&open) && !run_has_open_outbox(&done));
-    assert_int_equal(job_replica_judge(&open, &done), JOB_REPLICA_TAKE);
-    assert_int_equal(job_replica_judge(&done, &open), JOB_REPLICA_SAME);
+    open.seq = 1; /* a later message, written from an earlier read of the store */
+    const struct run taken = join(open, &done);
+    const struct run kept = join(done, &open);
+    assert_false(run_has_open_outbox(&taken) || run_has_open_outbox(&kept));
 }
 
 TEST(what_comes_never_undoes_what_stands)
@@ -206,18 +282,16 @@ TEST(what_comes_never_undoes_what_stands)
     for (int i = 0; i < 200000; i++) {
         random_run(&r, &have);
         random_run(&r, &come);
-        enum job_replica_verdict v = job_replica_judge(&have, &come);
+        const bool is_taken = replaces(have, &come);
         if (come.epoch != have.epoch) {
-            const bool is_better = job_replica_cmp(&come, &have) > 0;
-            assert_int_equal(v, is_better ? JOB_REPLICA_TAKE : JOB_REPLICA_STALE);
+            assert_int_equal(is_taken, job_replica_cmp(&come, &have) > 0);
         } else if (run_is_ended(&have) && !run_is_ended(&come)) {
-            assert_int_equal(v, JOB_REPLICA_STALE); /* a tombstone outlives every retry */
+            assert_false(is_taken); /* a tombstone outlives every retry */
         } else if (run_owner(&have) != run_owner(&come)) {
             /* Two owners of one epoch: both sides say the same. */
-            enum job_replica_verdict other = job_replica_judge(&come, &have);
-            assert_true((v == JOB_REPLICA_TAKE) == (other == JOB_REPLICA_STALE));
+            assert_true(is_taken != replaces(come, &have));
         }
-        assert_int_equal(job_replica_judge(&have, &have) == JOB_REPLICA_STALE, false);
+        assert_false(replaces(have, &have));
     }
 }
 
@@ -239,8 +313,8 @@ TEST(of_two_owners_one_stays)
             one->attempt =
                 k % 2 != 0 && one->attempt < one[-1].attempt ? one[-1].attempt : one->attempt;
         }
-        if (job_replica_judge(&v[0][1], &v[1][0]) == JOB_REPLICA_TAKE) {
-            assert_int_equal(job_replica_judge(&v[1][1], &v[0][0]), JOB_REPLICA_STALE);
+        if (replaces(v[0][1], &v[1][0])) {
+            assert_false(replaces(v[1][1], &v[0][0]));
         }
     }
 }
@@ -288,6 +362,25 @@ static void record(struct buf *out, const struct run *r)
 
     json_w_init(&w, out, false);
     run_to_record(&w, r);
+}
+
+TEST(a_numbered_record_has_the_hash_of_the_plain_one)
+{
+    AUTO_BUF struct buf plain = BUF_INIT(65536);
+    AUTO_BUF struct buf written = BUF_INIT(65536);
+    AUTO_BUF struct buf numbered = BUF_INIT(65536);
+    AUTO_BUF struct buf renumbered = BUF_INIT(65536);
+    struct run r = record_of(0, 1, RUN_RUNNING);
+
+    r.payload_checksum = 5;
+    record(&plain, &r);
+    r.seq = 1790000000000000;
+    record(&written, &r);
+    job_replica_write_numbered(&numbered, buf_str(&plain), 7);
+    job_replica_write_numbered(&renumbered, buf_str(&numbered), r.seq);
+    assert_string_equal(buf_cstr(&renumbered), buf_cstr(&written));
+    assert_int_equal(job_replica_hash_record(buf_str(&written)), rendezvous_key(buf_str(&plain)));
+    assert_int_equal(job_replica_hash_record(buf_str(&plain)), rendezvous_key(buf_str(&plain)));
 }
 
 static void message(struct buf *out, struct run *r)

@@ -118,8 +118,7 @@ static int bodies_put(struct job_db *db, const struct job_replica *v)
 
 /* ---- incoming records ---- */
 
-/* Turns this node's own run into a replica of the incoming record, because that record of another
- * owner has won. */
+/* Turns this node's own run into a replica of the record `v`, which another owner wrote. */
 static int demote(struct job_db *db, const struct run *own, const struct job_replica *v)
 {
     AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
@@ -141,125 +140,190 @@ static int demote(struct job_db *db, const struct run *own, const struct job_rep
     return r != 0 ? r : replica_add(db, v, v->full ? v->spec : buf_str(&spec));
 }
 
-/* Updates a replica's list of replica nodes. The owner sends an ended record again when that list
- * changes. */
-static int renew_replica_nodes(struct job_db *db, const struct run *have,
-                               const struct job_replica *v)
+/* Replaces a replica by the record `v`. If that has another owner, sets v->former. */
+static int replace_replica(struct job_db *db, const struct run *have, struct job_replica *v)
 {
-    AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
-    struct job_replica next = { .run = *have };
+    int r = replica_put(db, have, v);
 
-    run_set_replica_nodes(&next.run, v->run.replica_nodes, v->run.replica_nodes_len);
-    const int r = job_db_record(&next.run, &text);
-    next.record = buf_str(&text);
-    return r != 0 ? r : replica_put(db, have, &next);
+    if (r != 0 || run_owner(have) == run_owner(&v->run)) {
+        return r;
+    }
+    v->former = run_owner(have);
+    if (!job_replica_is_same_end(have, &v->run)) {
+        r = job_db_bodies_drop_from(db, &have->id, v->run.attempt);
+    }
+    /* The former owner compares the run only with its replica nodes, so the adopter's own note
+     * does not suffice if the adopter had a surplus replica. */
+    if (r == 0 && run_is_ended(have)) {
+        r = job_db_note_adoption(db, v->former);
+    }
+    return r;
 }
 
-/* Replaces the stored record `have`, this node's own run or a replica, by the incoming record. */
-static int replace_record(struct job_db *db, const struct run *have, const struct job_replica *v,
-                          bool own)
+/* An owner sends no `seq` while it or this node has release 0.6.0. Its request then counts as the
+ * latest. */
+static struct job_replica_joined join_incoming(struct run *have, const struct job_replica *v)
 {
-    return own ? demote(db, have, v) : replica_put(db, have, v);
+    if (v->run.seq != 0 || v->is_forwarded) {
+        return job_replica_join(have, &v->run);
+    }
+    struct run latest = v->run;
+    latest.seq = UINT64_MAX;
+    const struct job_replica_joined joined = job_replica_join(have, &latest);
+    if (joined.has_new_body) {
+        have->seq = 0;
+    }
+    return joined;
 }
 
-/* Like replace_record(), but carries the cancel in `have` over to the incoming record, because a
- * client may have been told that the run is cancelled. */
-static int replace_record_keeping_cancel(struct job_db *db, const struct run *have,
-                                         const struct job_replica *v, bool own)
+/* Stores `joined` in place of `have`. The text that came serves, unless the join differs from it.
+ */
+static int store_join(struct job_db *db, struct job_replica *v, const struct run *have, bool own,
+                      const struct run *joined, bool is_as_sent)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
     struct job_replica next = *v;
-
-    next.run.cancel_asked = 1;
-    const int r = job_db_record(&next.run, &text);
-    next.record = buf_str(&text);
-    return r != 0 ? r : replace_record(db, have, &next, own);
-}
-
-static int judge(struct job_db *db, struct job_replica *v, const struct run *have, bool own)
-{
-    const struct run *stands = have;
     int r = 0;
 
-    switch (job_replica_judge(have, &v->run)) {
-    case JOB_REPLICA_SAME:
-        v->said = JOB_REPLICA_KEPT;
-        r = !own && job_replica_is_same_end(have, &v->run) ? renew_replica_nodes(db, have, v) : 0;
-        break;
-    case JOB_REPLICA_STALE:
-        v->said = JOB_REPLICA_REFUSED;
-        break;
-    case JOB_REPLICA_TAKE:
-        if (run_has_other_document(have, &v->run) && !v->full) {
-            v->said = JOB_REPLICA_WANTED;
-            return 0;
-        }
-        v->said = own ? JOB_REPLICA_DEMOTED : JOB_REPLICA_KEPT;
-        stands = &v->run;
-        v->former = !own && run_owner(have) != run_owner(&v->run) ? run_owner(have) : 0;
-        v->owner_lacks_cancel = job_replica_drops_cancel(have, &v->run);
-        r = v->owner_lacks_cancel ? replace_record_keeping_cancel(db, have, v, own)
-                                  : replace_record(db, have, v, own);
-        r = r != 0 || v->former == 0 || job_replica_is_same_end(have, &v->run)
-                ? r
-                : job_db_bodies_drop_from(db, &have->id, v->run.attempt);
-        /* The former owner compares the run only with its replica nodes, so the adopter's own note
-         * does not suffice if the adopter had a surplus replica. */
-        r = r != 0 || v->former == 0 || !run_is_ended(have) ? r
-                                                            : job_db_note_adoption(db, v->former);
-        break;
+    if (!is_as_sent) {
+        next.run = *joined;
+        r = job_db_record(joined, &text);
+        next.record = buf_str(&text);
     }
-    const struct run *other = stands == have ? &v->run : have;
-    v->doubled = job_replica_doubled(stands, other);
-    v->doubled_state = other->state;
-    r = r != 0 || !v->doubled ? r : merged_put(db, other);
-    if (v->said != JOB_REPLICA_KEPT || v->former != 0) {
-        v->stands = *have;
+    if (r != 0) {
+        return r;
     }
-    const bool is_other = v->said == JOB_REPLICA_REFUSED && !job_replica_is_same_end(have, &v->run);
-    return r != 0 || is_other ? r : bodies_put(db, v);
+    if (own) {
+        return demote(db, have, &next);
+    }
+    r = replace_replica(db, have, &next);
+    v->former = next.former;
+    return r;
+}
+
+static enum job_replica_said choose_answer(const struct job_replica *v, const struct run *have,
+                                           bool own, bool has_new_body)
+{
+    if (has_new_body) {
+        return own ? JOB_REPLICA_DEMOTED : JOB_REPLICA_KEPT;
+    }
+    if (!job_replica_is_same_stage(have, &v->run)) {
+        return JOB_REPLICA_REFUSED;
+    }
+    /* Only the owner has to know of a higher `seq`: it may have sent that before a restart. */
+    if (have->seq > v->run.seq && !v->is_forwarded) {
+        return JOB_REPLICA_REFUSED;
+    }
+    return JOB_REPLICA_KEPT;
+}
+
+/* Merges the incoming record into `have`, which is this node's own run or a replica. */
+static int merge(struct job_db *db, struct job_replica *v, const struct run *have, bool own)
+{
+    struct run joined = *have;
+    const struct job_replica_joined how = join_incoming(&joined, v);
+    const struct run *winner = how.has_new_body ? &v->run : have;
+    const struct run *loser = how.has_new_body ? have : &v->run;
+    /* While this node owns the run, the queue writes its record, and gets a cancel by an event. */
+    const bool is_written = how.has_new_body || (how.has_gained && !own);
+    const bool has_other_document = run_has_other_document(have, &v->run);
+    int r = 0;
+
+    if (how.has_new_body && has_other_document && !v->full && !(own && v->is_forwarded)) {
+        v->said = JOB_REPLICA_WANTED;
+        return 0;
+    }
+    v->said = choose_answer(v, have, own, how.has_new_body);
+    v->stands = *have;
+    v->doubled = job_replica_doubled(winner, loser);
+    v->doubled_state = loser->state;
+    v->owner_lacks_cancel =
+        is_written && !run_is_ended(&joined) && joined.cancel_asked && !winner->cancel_asked;
+    if (how.has_new_body && has_other_document && !v->full) {
+        /* Nobody sends the document of a forwarded record, and this node must not go on as the
+         * owner. So it keeps nothing of the run. */
+        const struct job_store_gone gone = { .id = have->id };
+        r = job_db_delete_run(db, &have->id);
+        return r != 0 ? r : job_db_delete_belongings(db, &gone, 1);
+    }
+    if (is_written) {
+        r = store_join(db, v, have, own, &joined, how.has_new_body && !how.has_gained);
+    }
+    if (r == 0 && v->doubled) {
+        r = merged_put(db, loser);
+    }
+    if (r != 0) {
+        return r;
+    }
+    if (how.has_new_body || job_replica_is_same_end(have, &v->run)) {
+        return bodies_put(db, v);
+    }
+    /* A late message may bring the payload. */
+    if (job_replica_is_same_stage(have, &v->run) && !has_other_document) {
+        return bodies_put(db, v);
+    }
+    return 0;
 }
 
 /* A batch's new owner may have created a run again while its replica was arriving. A record that
  * wins against both rows leaves only a replica. */
-static int judge_beside_replica(struct job_db *db, struct job_replica *v, const struct run *replica)
+static int merge_beside_replica(struct job_db *db, struct job_replica *v, const struct run *replica)
 {
     struct run own;
 
-    if (!run_is_of_batch(replica) || job_replica_judge(replica, &v->run) == JOB_REPLICA_STALE ||
-        job_db_read_one(db, JOB_ST_RUN_GET, &replica->id, &own) != 0 || run_is_ended(&own) ||
-        own.revision != v->run.revision || run_owner(&own) == run_owner(&v->run) ||
-        job_replica_judge(&own, &v->run) != JOB_REPLICA_TAKE) {
-        return judge(db, v, replica, false);
+    if (!run_is_of_batch(replica) || job_db_read_one(db, JOB_ST_RUN_GET, &replica->id, &own) != 0) {
+        return merge(db, v, replica, false);
     }
-    const int r = job_db_delete_run(db, &own.id);
-    const int judged = r != 0 ? r : judge(db, v, replica, false);
-    if (judged == 0) {
+    const bool is_stale =
+        job_replica_cmp(replica, &v->run) > 0 && !job_replica_is_same_stage(replica, &v->run);
+    const bool is_rival = !run_is_ended(&own) && own.revision == v->run.revision &&
+                          run_owner(&own) != run_owner(&v->run);
+    if (is_stale || !is_rival || job_replica_cmp(&own, &v->run) > 0) {
+        return merge(db, v, replica, false);
+    }
+    int r = job_db_delete_run(db, &own.id);
+    r = r != 0 ? r : merge(db, v, replica, false);
+    if (r == 0) {
         v->said = JOB_REPLICA_DEMOTED;
         v->stands = own;
     }
-    return judged;
+    return r;
 }
 
-/* Replaces this node's own record with the ended one that a replica node sent back, and sets
- * v->restored. This happens when the node's disk was restored from a backup made before the run
- * ended. */
+/* Merges an ended record that a replica node sent back into this node's own, and sets v->restored
+ * if the store has that end afterwards. This happens when the node's disk was restored from a
+ * backup made before the run ended. */
 static int restore_end(struct job_db *db, struct job_replica *v)
 {
     struct run have;
     int r = job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have);
 
-    if (r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_TAKE) {
-        const bool is_earlier = have.epoch == v->run.epoch && have.attempt > v->run.attempt;
-        r = is_earlier ? job_db_put_earlier_end(db, &v->run) : job_db_put(db, &v->run, NULL);
-        v->restored = r == 0;
-    } else if (r == 0) {
-        /* the ended record may be stored already; this message may add its output */
-        v->restored = have.epoch == v->run.epoch && have.ended_us == v->run.ended_us;
+    if (r == -ENOENT) {
+        /* Retention may have deleted the run while a former owner was sending its files. */
+        v->dropped = v->has_large_files;
+        return 0;
     }
-    /* Retention may have deleted the run while a former owner was sending its files. */
-    v->dropped = r == -ENOENT && v->has_large_files;
-    return v->restored ? bodies_put(db, v) : r == -ENOENT || r == -ESTALE ? 0 : r;
+    if (r != 0) {
+        return r;
+    }
+    struct run joined = have;
+    joined.seq = UINT64_MAX; /* no message of this node is later than its own record */
+    const struct job_replica_joined how = job_replica_join(&joined, &v->run);
+    joined.seq = 0;
+    if (!job_replica_is_same_end(&joined, &v->run)) {
+        return 0;
+    }
+    if (have.epoch == joined.epoch && have.attempt > joined.attempt) {
+        r = job_db_put_earlier_end(db, &joined);
+    } else if (how.has_new_body || how.has_gained) {
+        r = job_db_put(db, &joined, NULL);
+    }
+    if (r != 0) {
+        return r == -ESTALE ? 0 : r;
+    }
+    /* If the end was stored already, this message may add its output. */
+    v->restored = joined.epoch == v->run.epoch;
+    return v->restored ? bodies_put(db, v) : 0;
 }
 
 static int add_unknown_run(struct job_db *db, struct job_replica *v)
@@ -297,7 +361,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
          * one from another owner. Refuse if the record here wins: if the run has a new owner, this
          * response may be the sender's only chance to learn of it. */
         r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
-        const bool stands = r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_STALE;
+        const bool stands = r == 0 && job_replica_cmp(&have, &v->run) > 0;
         v->said = stands ? JOB_REPLICA_REFUSED : JOB_REPLICA_KEPT;
         if (stands) {
             v->stands = have;
@@ -319,11 +383,11 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         return r != 0 ? r : job_db_bodies_delete(db, &v->run.id);
     }
     if (r == 0) {
-        return judge_beside_replica(db, v, &have);
+        return merge_beside_replica(db, v, &have);
     }
     r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
     if (r == 0) {
-        return judge(db, v, &have, true);
+        return merge(db, v, &have, true);
     }
     return r == -ENOENT ? add_unknown_run(db, v) : r;
 }
@@ -471,7 +535,7 @@ static int check_replica(struct job_db *db, struct job_replica_check *check,
     v->run.id = come->id;
     v->said = JOB_REPLICA_WANTED;
     if ((replica != 0) == (own != 0)) {
-        return 0; /* with both rows, judge_beside_replica() needs the record */
+        return 0; /* with both rows, merge_beside_replica() needs the record */
     }
     r = job_db_read_one(db, own != 0 ? JOB_ST_RUN_GET : JOB_ST_REPLICA_GET, &come->id, &v->stands);
     if (r == 0 && !run_is_ended(&v->stands) && run_owner(&v->stands) != check->owner) {

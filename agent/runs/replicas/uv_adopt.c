@@ -150,6 +150,7 @@ static void take_over_ended_run(const struct node *n, struct run *run)
 
     run->epoch++;
     run->owner = n->id32;
+    run->seq = 0;
     run->replica_nodes_len = 0;
     memset(run->replica_nodes, 0, sizeof run->replica_nodes);
     for (size_t i = 0; i < before.replica_nodes_len; i++) {

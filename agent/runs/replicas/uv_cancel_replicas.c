@@ -187,6 +187,7 @@ void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *
         const size_t before = x->records.len;
         x->v[i].run = *replicas[i];
         x->v[i].run.cancel_asked = 1;
+        x->v[i].is_forwarded = true;
         json_w_init(&w, &x->records, false);
         run_to_record(&w, &x->v[i].run);
         x->v[i].record.n = x->records.len - before;

@@ -138,7 +138,7 @@ static void on_replicas_stored(void *arg, int status)
             apply_cancel_from_peer_record(n, v);
         }
         if (v->owner_lacks_cancel) {
-            runs_send_cancel_to_owner(n, &v->run);
+            runs_send_cancel_to_owner(n, v->said == JOB_REPLICA_REFUSED ? &v->stands : &v->run);
         }
         if (v->dropped && run_is_ended(&v->run)) {
             log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
@@ -235,6 +235,7 @@ static void serve_records(struct node *n, struct query *q, struct str from, stru
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
+        v->is_forwarded = run_owner(&v->run) != x->from;
         v->has_large_files = runs_has_large_files(n, &v->run);
         files = files || is_payload_sent_ahead(v);
         if (is_payload_sent_ahead(v)) {

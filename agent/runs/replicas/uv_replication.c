@@ -143,9 +143,8 @@ static void serialize_record(struct runs_replication *c, const struct run *run)
     buf_reset(&c->record);
     json_w_init(&w, &c->record, false);
     run_to_record(&w, run);
-    if (buf_error(&c->record) != 0) {
-        base_out_of_memory("a run's record");
-    }
+    INSIST(buf_error(&c->record) == 0);
+    c->is_own = run_owner(run) == c->node->id32;
     c->hash = run_is_ended(run) ? 0 : job_replica_hash_record(buf_str(&c->record));
     c->payload_bytes = run->payload_bytes;
     c->output_bytes = run->output_bytes;

@@ -73,6 +73,7 @@ struct runs_replication {
     /* a follower reads the ended run's output or results, so they are replicated at any size */
     bool is_output_taken, are_files_taken;
     bool ended;
+    bool is_own; /* the record names this node as the owner, and gets a `seq` when it is sent */
     bool has_large_result;
     bool owes_result; /* the store has the mark JOB_FILES_UNREPLICATED, or may have it */
     bool gone;        /* the run was refused after all, so its replicas are to be deleted */
@@ -115,6 +116,7 @@ typedef void runs_judged_fn(void *arg, const struct runs_judged *result);
 struct runs_replicas {
     struct list list; /* struct runs_replication */
     struct map by_run;
+    uint64_t seq;             /* that of the last message with records (replica.h) */
     size_t pending;           /* entries of ended runs that are still to be sent */
     unsigned yielding;        /* writes in flight of winning records that replace this node's own */
     unsigned outbox_scans;    /* that runs_begin_replica_comparison() has under way */

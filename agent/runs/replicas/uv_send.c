@@ -70,6 +70,8 @@ struct sender {
     /* duration of the last slow request; until when the node counts as slow */
     uint64_t took_ms, slow_ms;
     struct peer_hash_list batch; /* the runs of the last message */
+    uint64_t
+        seq; /* of that message; 0: the node has release 0.6.0, whose hashes would include it */
 };
 
 _Static_assert((int)PEER_HASHES_MAX == PEER_REPLICA_BATCH_MAX, "`batch` serves both messages");
@@ -548,7 +550,10 @@ static void request_run_document(struct runs_replication *c)
 static void append_run_to_message(struct runs_replication_at *h, unsigned flags, struct str spec,
                                   struct str payload, struct buf *out)
 {
+    AUTO_BUF struct buf numbered = BUF_INIT(PEER_MSG_MAX);
     struct runs_replication *c = h->copy;
+    const uint64_t seq = find_or_add_sender(c->node, h->id)->seq;
+    struct str record = buf_str(&c->record);
     struct bytes files[OUTPUT_FILES] = { { NULL, 0 } };
     bool sent[OUTPUT_FILES];
     struct sandbox_output *o = NULL;
@@ -558,8 +563,11 @@ static void append_run_to_message(struct runs_replication_at *h, unsigned flags,
     inside = inside && bodies_open_output(&c->node->dirs, c->id, c->attempt, &o, NULL) == 0 &&
              files_output_gather(o, files, sent) == 0;
     sandbox_output_free(o);
-    peer_replica_add_to_message(out, c->id, flags, buf_str(&c->record), spec, payload,
-                                inside ? files : NULL);
+    if (c->is_own && seq != 0) {
+        job_replica_write_numbered(&numbered, record, seq);
+        record = buf_str(&numbered);
+    }
+    peer_replica_add_to_message(out, c->id, flags, record, spec, payload, inside ? files : NULL);
     for (size_t i = 0; i < OUTPUT_FILES; i++) {
         mem_free(files[i].p);
     }
@@ -629,6 +637,28 @@ static void record_ownership_check(struct runs_replication_at *h, bool is_ours)
     }
 }
 
+/* Counting from this machine's time keeps `seq` rising across restarts. */
+static uint64_t draw_seq(struct node *n)
+{
+    const uint64_t now_us = (uint64_t)sys_wall_us();
+
+    n->replicas->seq = now_us > n->replicas->seq ? now_us : n->replicas->seq + 1;
+    return n->replicas->seq;
+}
+
+/* If the clock was set back while this node was down, a replica has a higher `seq` than the last
+ * message. The record is then sent again, with a still higher one. */
+static void overtake_seq(struct sender *s, struct runs_replication_at *h, const struct run *stands)
+{
+    struct node *n = s->node;
+
+    if (run_owner(stands) == n->id32 && s->seq != 0 && stands->seq > s->seq) {
+        CODE_PROBE(replica_has_higher_seq);
+        n->replicas->seq = stands->seq > n->replicas->seq ? stands->seq : n->replicas->seq;
+        h->dirty = true;
+    }
+}
+
 /* `a` is NULL if the node has the record that was sent, whose hash is `hash`. */
 static void handle_replica_answer(struct sender *s, struct runs_replication_at *h,
                                   const struct peer_replica_answer *a, uint64_t hash)
@@ -640,6 +670,9 @@ static void handle_replica_answer(struct sender *s, struct runs_replication_at *
         (run_owner(&a->stands) != n->id32 || runs_is_ended_run_still_in_queue(n, &a->stands));
 
     h->sending = false;
+    if (a != NULL && a->said == JOB_REPLICA_REFUSED) {
+        overtake_seq(s, h, &a->stands);
+    }
     if (is_wanted && h->comparison != RUNS_COMPARISON_NONE) {
         n->replicas->on_missing(n, a->id, s->id);
     }
@@ -696,8 +729,7 @@ static bool is_record_superseded(const struct node *n, const struct peer_replica
     struct run own;
 
     return a->said == JOB_REPLICA_REFUSED && job_core_run(get_run_queue(n), a->id, &own) &&
-           !run_is_ended(&own) && !own.cancel_asked &&
-           job_replica_judge(&a->stands, &own) == JOB_REPLICA_STALE;
+           !run_is_ended(&own) && !own.cancel_asked && job_replica_cmp(&a->stands, &own) > 0;
 }
 
 static void fail_queued_comparisons(struct list *queue)
@@ -814,6 +846,7 @@ static void write_record_message(struct sender *s, const struct member *p, struc
     const size_t most = (size_t)PEER_REPLICA_BATCH_MAX >> count_backoff_steps(s);
     struct list later;
 
+    s->seq = member_has_older_release(p, PROTOCOL_0_7) ? 0 : draw_seq(s->node);
     peer_replica_begin_message(body);
     list_init(&later);
     while (!list_empty(&s->queue) && s->batch.len < most && body->len < PEER_REPLICA_BYTES_MAX) {

@@ -222,7 +222,7 @@ static void on_ownership_loss_stored(void *arg, int status)
         runs_give_up_ownership(n, &y->v);
     }
     if (status == 0 && y->v.owner_lacks_cancel) {
-        runs_send_cancel_to_owner(n, &y->v.run);
+        runs_send_cancel_to_owner(n, y->v.said == JOB_REPLICA_REFUSED ? &y->v.stands : &y->v.run);
     }
     struct runs_replication *c = runs_replication_find(n, y->v.run.id);
     if (c != NULL) {
@@ -240,6 +240,7 @@ void runs_yield_to_record(struct node *n, const struct run *stands)
     runs_reclaim_if_running(n, stands);
     y->node = n;
     y->v.run = *stands;
+    y->v.is_forwarded = true;
     y->v.own = run_owner(stands) == n->id32;
     y->v.has_large_files = runs_has_large_files(n, stands);
     n->replicas->yielding++;

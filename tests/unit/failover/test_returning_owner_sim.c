@@ -114,3 +114,18 @@ SCENARIO(so_does_an_owner_that_was_cut_off)
 {
     return_to_witness_without_replica(true);
 }
+
+SCENARIO(a_replica_follows_an_owner_whose_clock_was_set_back)
+{
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("returning"), .nodes = 2, .replicas = 2 });
+    script_apply(0, "");
+    virtual_hosts[0].node->replicas->seq = UINT64_C(1) << 62; /* as if its clock had been ahead */
+    const struct ulid id = script_accept_delayed(0, 30).id;
+    virtual_node_kill(&virtual_hosts[0], false);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[0]));
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_RUNNING);
+    assert_true(script_owns_run(0, id));
+    virtual_cluster_stop();
+}
