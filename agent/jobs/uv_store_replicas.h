@@ -56,9 +56,10 @@ int job_store_note_files_sent(struct job_store *s, struct scope *scope, struct u
 struct job_disk {
     uint32_t node;
     uint64_t disk; /* the id of the node's data directory */
-    /* Set by job_store_note_disks(): since its last call, ended runs that `node` owned have got a
-     * new owner, which is this node or the owner in a replica here. */
+    /* Results. adopted_from: release 0.6.0 has stored that ended runs of `node` have a new owner,
+     * without naming them. It is reported once. */
     bool adopted_from;
+    bool is_owed; /* struct job_owed */
 };
 /* Records the id of each node's data directory. A changed id means that the node has lost its data:
  * the store then no longer counts it as keeping replicas of this node's runs, and marks the
@@ -68,6 +69,23 @@ int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_di
 /* Forgets that the node has confirmed replicas of this node's ended runs. */
 int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
                                   job_store_done_fn *fn, void *arg);
+
+/* Runs whose records this node owes to another node, until that node confirms them. The store
+ * adds a run for its former owner in the transaction that changes the owner. The entry goes with
+ * the run, or with the other node's disk. */
+enum { JOB_OWED_MAX = 128 };
+struct job_owed {
+    uint32_t node;
+    struct ulid after; /* the cursor, as in struct job_placements */
+    size_t len;        /* 0: the end */
+    struct ulid v[JOB_OWED_MAX];
+};
+/* Adds a run, no later than the writes that are requested after this call. */
+void job_store_owe_record(struct job_store *s, struct ulid id, uint32_t node);
+int job_store_list_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
+                        job_store_done_fn *fn, void *arg);
+int job_store_clear_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
+                         job_store_done_fn *fn, void *arg);
 
 /* Runs that retention has deleted for their size on one of two nodes: the owner, or a replica node.
  */

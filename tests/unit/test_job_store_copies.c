@@ -328,14 +328,14 @@ TEST(a_run_that_a_batch_created_beside_its_replica_is_given_up)
     unmake(f);
 }
 
-static bool must_recheck_runs(struct fixture *f, uint32_t node)
+static bool is_node_owed(struct fixture *f, uint32_t node, uint64_t disk_id)
 {
-    struct job_disk disk = { .node = node, .disk = 1 };
+    struct job_disk disk = { .node = node, .disk = disk_id };
 
     assert_int_equal(job_store_note_disks(f->s, NULL, &disk, 1, on_done, f), 0);
     await(f, 1);
     assert_int_equal(f->status, 0);
-    return disk.adopted_from;
+    return disk.is_owed;
 }
 
 /* A returning owner compares a run only with its replica nodes, and the adopter need not be one. */
@@ -343,19 +343,59 @@ TEST(a_replica_node_remembers_whose_ended_run_was_adopted)
 {
     struct fixture *f = make();
     struct run r = new_run(f, "", T0);
+    struct job_owed page = { .node = 9 };
 
     r.owner = 9;
     finish(&r, RUN_SUCCEEDED, T0 + 1);
     assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
-    assert_false(must_recheck_runs(f, 9));
+    assert_false(is_node_owed(f, 9, 1));
     r.owner = 11;
     r.epoch++;
     assert_int_equal(replicate(f, &r, NULL).said, JOB_REPLICA_KEPT);
     close_store(f);
     open_store(f, (struct job_store_config){ 0 });
     f->answers = 0;
-    assert_true(must_recheck_runs(f, 9));
-    assert_false(must_recheck_runs(f, 9));
-    assert_false(must_recheck_runs(f, 11));
+    assert_true(is_node_owed(f, 9, 1));
+    assert_true(is_node_owed(f, 9, 1)); /* until it has confirmed */
+    assert_false(is_node_owed(f, 11, 1));
+    assert_int_equal(job_store_list_owed(f->s, NULL, &page, on_done, f), 0);
+    await(f, 1);
+    assert_true(page.len == 1 && ulid_eq(page.v[0], r.id));
+    assert_int_equal(job_store_clear_owed(f->s, NULL, &page, on_done, f), 0);
+    await(f, 1);
+    assert_false(is_node_owed(f, 9, 1));
+    unmake(f);
+}
+
+TEST(a_former_owner_with_a_new_disk_is_owed_nothing)
+{
+    struct fixture *f = make();
+    struct run r = new_run(f, "", T0);
+
+    r.owner = 9;
+    assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
+    assert_int_equal(adopt(f, r), 0);
+    assert_true(is_node_owed(f, 9, 1));
+    assert_false(is_node_owed(f, 9, 2));
+    unmake(f);
+}
+
+TEST(a_retried_run_is_no_surplus_replica_of_a_higher_epoch)
+{
+    struct fixture *f = make();
+    struct run retried = new_run(f, "", T0);
+    struct job_replica surplus = { .run = retried, .gone = true };
+
+    retried.owner = 9;
+    retried.epoch = 2;
+    retried.user_retries = 1;
+    assert_int_equal(replicate(f, &retried, "x").said, JOB_REPLICA_KEPT);
+    surplus.run.owner = 11;
+    surplus.run.epoch = 3;
+    finish(&surplus.run, RUN_SUCCEEDED, T0 + 1);
+    assert_int_equal(job_store_replicate(f->s, NULL, &surplus, 1, on_done, f), 0);
+    await(f, 1);
+    assert_int_equal(surplus.said, JOB_REPLICA_REFUSED);
+    assert_int_equal(read_replica(f, retried.id), 0);
     unmake(f);
 }

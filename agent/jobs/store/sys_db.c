@@ -110,7 +110,11 @@ static const char beside[] =
     " id BLOB NOT NULL PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;"
     /* `node` has yet to hear that retention deleted this run or replica (sys_db_evicted.c). */
     "CREATE TABLE IF NOT EXISTS evicted(node INTEGER NOT NULL, id BLOB NOT NULL,"
-    " at INTEGER NOT NULL, is_replica INTEGER NOT NULL, PRIMARY KEY(node, id)) WITHOUT ROWID;";
+    " at INTEGER NOT NULL, is_replica INTEGER NOT NULL, PRIMARY KEY(node, id)) WITHOUT ROWID;"
+    /* This node owes `node` its record of the run (sys_db_owed.c). */
+    "CREATE TABLE IF NOT EXISTS record_owed(id BLOB NOT NULL, node INTEGER NOT NULL,"
+    " PRIMARY KEY(id, node)) WITHOUT ROWID;"
+    "CREATE INDEX IF NOT EXISTS record_owed_by_node ON record_owed(node, id);";
 
 /* Is the revision d of the job j no longer kept? The parameter is JOB_STORE_REVISIONS - 1. */
 #define REVISION_IS_OLD \
@@ -281,8 +285,12 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_LARGE_FILES_DELETE] = "DELETE FROM large_files WHERE id = ?",
     [JOB_ST_DISK_GET] = "SELECT disk, adopted FROM disk WHERE node = ?",
     [JOB_ST_DISK_PUT] = "INSERT OR REPLACE INTO disk VALUES(?,?,0)",
-    [JOB_ST_DISK_ADOPTED] = "INSERT INTO disk VALUES(?,0,1) ON CONFLICT DO UPDATE SET adopted = 1",
     [JOB_ST_DISK_OLD] = "DELETE FROM disk WHERE rowid <= (SELECT max(rowid) FROM disk) - ?",
+    [JOB_ST_OWED_PUT] = "INSERT OR IGNORE INTO record_owed VALUES(?,?)",
+    [JOB_ST_OWED_DELETE] = "DELETE FROM record_owed WHERE id = ? AND node = ?",
+    [JOB_ST_OWED_DELETE_RUN] = "DELETE FROM record_owed WHERE id = ?",
+    [JOB_ST_OWED_DELETE_NODE] = "DELETE FROM record_owed WHERE node = ?",
+    [JOB_ST_OWED_LIST] = "SELECT id FROM record_owed WHERE node = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_MERGED_PUT] =
         "INSERT OR IGNORE INTO run_merged(id, epoch, owner, record) VALUES(?,?,?,?)",
     [JOB_ST_MERGED_COUNT] = "SELECT count(*) FROM run_merged WHERE id = ?",

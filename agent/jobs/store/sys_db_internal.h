@@ -108,8 +108,12 @@ enum job_db_statement {
     JOB_ST_LARGE_FILES_DELETE,
     JOB_ST_DISK_GET,
     JOB_ST_DISK_PUT,
-    JOB_ST_DISK_ADOPTED,
     JOB_ST_DISK_OLD,
+    JOB_ST_OWED_PUT,
+    JOB_ST_OWED_DELETE,
+    JOB_ST_OWED_DELETE_RUN,
+    JOB_ST_OWED_DELETE_NODE,
+    JOB_ST_OWED_LIST,
     JOB_ST_MERGED_PUT,
     JOB_ST_MERGED_COUNT,
     JOB_ST_MERGED_DELETE,
@@ -455,7 +459,6 @@ int job_db_forget_large_files(struct job_db *db, const struct ulid *id);
 void job_db_mark_old_large_results(struct job_db *db);
 int job_db_forget_replica_node(struct job_db *db, uint32_t node);
 int job_db_note_disk(struct job_db *db, struct job_disk *disk);
-int job_db_note_adoption(struct job_db *db, uint32_t former_owner);
 
 /* --- sys_db_batch.c --- */
 
@@ -538,5 +541,13 @@ int job_db_list_expired_runs(struct job_db *db, struct str after, struct buf *ou
 /* Deletes up to `limit` tombstones whose keys have ended, and all but the `most` last written. */
 int job_db_trim_expired_runs(struct job_db *db, int64_t now_us, uint64_t most, size_t limit,
                              bool *ret_more);
+
+/* --- sys_db_owed.c --- */
+
+int job_db_owe_record(struct job_db *db, const struct ulid *id, uint32_t node);
+int job_db_is_node_owed(struct job_db *db, uint32_t node, bool *ret);
+int job_db_list_owed(struct job_db *db, struct job_owed *page);
+int job_db_clear_owed(struct job_db *db, const struct job_owed *page);
+int job_db_clear_owed_run(struct job_db *db, const struct ulid *id);
 
 #endif

@@ -154,11 +154,6 @@ static int run_for_node(struct job_db *db, enum job_db_statement which, uint32_t
     return sys_sqlite_run(&u);
 }
 
-int job_db_note_adoption(struct job_db *db, uint32_t former_owner)
-{
-    return run_for_node(db, JOB_ST_DISK_ADOPTED, former_owner);
-}
-
 static int disk_put(struct job_db *db, uint32_t node, int64_t disk)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_DISK_PUT);
@@ -187,6 +182,8 @@ int job_db_note_disk(struct job_db *db, struct job_disk *disk)
     if (r == 0 && before != 0 && before != now) {
         r = job_db_forget_replica_node(db, disk->node);
         r = r != 0 ? r : run_for_node(db, JOB_ST_OWNER_LOST_DISK, disk->node);
+        r = r != 0 ? r : run_for_node(db, JOB_ST_OWED_DELETE_NODE, disk->node);
     }
+    r = r != 0 ? r : job_db_is_node_owed(db, disk->node, &disk->is_owed);
     return r != 0 || (before == now && !disk->adopted_from) ? r : disk_put(db, disk->node, now);
 }

@@ -152,12 +152,8 @@ static int replace_replica(struct job_db *db, const struct run *have, struct job
     if (!job_replica_is_same_end(have, &v->run)) {
         r = job_db_bodies_drop_from(db, &have->id, v->run.attempt);
     }
-    /* The former owner compares the run only with its replica nodes, so the adopter's own note
-     * does not suffice if the adopter had a surplus replica. */
-    if (r == 0 && run_is_ended(have)) {
-        r = job_db_note_adoption(db, v->former);
-    }
-    return r;
+    /* The former owner may count this node as having its record, and may never ask again. */
+    return r != 0 ? r : job_db_owe_record(db, &have->id, v->former);
 }
 
 /* An owner sends no `seq` while it or this node has release 0.6.0. Its request then counts as the
@@ -340,6 +336,19 @@ static int add_unknown_run(struct job_db *db, struct job_replica *v)
     return r != 0 || !v->full ? r : bodies_put(db, v);
 }
 
+/* Is the replica `have` more than an earlier copy of `come`, whose owner wants it deleted? A lower
+ * epoch may have a user's retry or an end that wins. */
+static bool is_of_other_owner(const struct run *have, const struct run *come)
+{
+    if (have->epoch > come->epoch) {
+        return true;
+    }
+    if (run_owner(have) == run_owner(come)) {
+        return false;
+    }
+    return have->epoch == come->epoch || job_replica_cmp(have, come) > 0;
+}
+
 int job_db_replicate(struct job_db *db, struct job_replica *v)
 {
     struct run have;
@@ -354,9 +363,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         v->said = JOB_REPLICA_KEPT;
         return r != -ENOENT ? r : run_is_ended(&v->run) && !v->gone ? restore_end(db, v) : 0;
     }
-    if (v->gone && run_is_ended(&v->run) &&
-        (r != 0 || have.epoch > v->run.epoch ||
-         (have.epoch == v->run.epoch && run_owner(&have) != run_owner(&v->run)))) {
+    if (v->gone && run_is_ended(&v->run) && (r != 0 || is_of_other_owner(&have, &v->run))) {
         /* The sender wants a surplus replica of an ended run deleted, but this node has none, or
          * one from another owner. Refuse if the record here wins: if the run has a new owner, this
          * response may be the sender's only chance to learn of it. */
@@ -380,6 +387,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         v->said = JOB_REPLICA_KEPT;
         v->dropped = true;
         r = r == -ENOENT ? 0 : r != 0 ? r : replica_delete(db, &have);
+        r = r != 0 ? r : job_db_clear_owed_run(db, &v->run.id);
         return r != 0 ? r : job_db_bodies_delete(db, &v->run.id);
     }
     if (r == 0) {
@@ -454,7 +462,11 @@ int job_db_adopt(struct job_db *db, const struct run *run)
         return -ESTALE; /* meanwhile the owner has let the program start */
     }
     bool replayed = false;
-    r = r != 0 || !run_is_ended(run) ? r : job_db_note_adoption(db, run_owner(&have));
+    r = r != 0 ? r : job_db_owe_record(db, &run->id, run_owner(&have));
+    /* An ended run keeps replica nodes that its former owner may never have reached. */
+    for (size_t i = 0; r == 0 && run_is_ended(run) && i < run->replica_nodes_len; i++) {
+        r = job_db_owe_record(db, &run->id, run->replica_nodes[i]);
+    }
     if (r == 0 && run->state == RUN_SUCCEEDED) {
         r = job_db_note_unknown_read(db, &run->id);
     }

@@ -428,6 +428,7 @@ int job_db_delete_belongings(struct job_db *db, const struct job_store_gone *gon
         r = sys_sqlite_run(&u);
         r = r != 0 ? r : job_db_bodies_delete(db, &gone[i].id);
         r = r != 0 ? r : job_db_forget_large_files(db, &gone[i].id);
+        r = r != 0 ? r : job_db_clear_owed_run(db, &gone[i].id);
         r = r != 0 ? r : job_db_forget_read(db, &gone[i].id);
     }
     return r;

@@ -112,6 +112,7 @@ struct store_request {
         struct job_replica_hashes *hashes;
         struct job_replica_check *check;
         struct job_evictions *evictions;
+        struct job_owed *owed;
     } replicas; /* owned by the caller */
     enum job_outbox_level level;
     enum job_outbox_change change;

@@ -125,6 +125,57 @@ int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint
     return 0;
 }
 
+static int owe_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_owe_record(db, &q->id, q->owner);
+}
+
+static void count_failure(struct job_store *s, struct store_request *q)
+{
+    s->counters.lazy_failed += q->status != 0 ? 1 : 0;
+}
+
+void job_store_owe_record(struct job_store *s, struct ulid id, uint32_t node)
+{
+    struct store_request *q = job_store_request_new(NULL, owe_work, count_failure, NULL);
+
+    q->id = id;
+    q->owner = node;
+    job_store_send(s, &s->lanes[STORE_WRITER], q);
+}
+
+static int list_owed_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_list_owed(db, q->replicas.owed);
+}
+
+int job_store_list_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
+                        job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, list_owed_work, done, arg);
+
+    q->replicas.owed = page;
+    q->fn.done = fn;
+    job_store_send(s, &s->lanes[STORE_READER], q);
+    return 0;
+}
+
+static int clear_owed_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_clear_owed(db, q->replicas.owed);
+}
+
+int job_store_clear_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
+                         job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, clear_owed_work, done, arg);
+
+    q->replicas.owed = page;
+    q->fn.done = fn;
+    job_store_send(s, &s->lanes[STORE_WRITER], q);
+    return 0;
+}
+
 static int send_evictions(struct job_store *s, int lane, struct store_request *q,
                           struct job_evictions *page)
 {

@@ -116,6 +116,9 @@ void runs_update_replicas_for_member(struct node *n, const struct member_news *n
 
 void runs_update_replicas_for_fitness(struct node *n)
 {
+    if (fitness_is_active(n)) {
+        runs_hold_runs_without_witness(n);
+    }
     runs_judge_held_runs(n);
     n->replicas->lost_placements.are_possible &= !fitness_is_active(n);
     if (fitness_get_own_state(n) == FITNESS_CATCHING_UP) {

@@ -6,8 +6,8 @@
  *     ─> this node is active ─┬─ keep ─> released
  *                             └─ ask all members, since replicas move ─> drop: the run is `lost`
  *
- * On any disk, a run that a witness lacks after this node's absence is held until all members have
- * been asked: another node may own it by now.
+ * On any disk, a run whose witness lacks it or has left after this node's absence is held until all
+ * members have been asked: another node may own it by now.
  *
  * The witnesses' statements are their responses to the records that uv_compare.c sends.
  */
@@ -80,11 +80,23 @@ enum ownership_witness runs_weigh_statement(struct node *n, uint32_t id,
                : OWNERSHIP_WITNESS_VOID;
 }
 
+/* It may have taken the run over before it left, and then only other members know the run. */
+static bool has_witness_left(const struct node *n, const struct runs_replication_at *h)
+{
+    return h->comparison != RUNS_COMPARISON_NONE &&
+           roster_get_node_state(n, h->id) >= ROSTER_LEAVING &&
+           member_find_live_by_id(n, h->id) == NULL && cluster_has_other_full_member(n);
+}
+
 static enum ownership_witness hear_witness(const struct runs_replication_at *h,
                                            const struct run *run, enum ownership_age age)
 {
     struct node *n = h->copy->node;
 
+    if (age != OWNERSHIP_RESTORED && has_witness_left(n, h)) {
+        CODE_PROBE(old_disk_witness_has_left);
+        return OWNERSHIP_WITNESS_LACKS;
+    }
     if (h->said == OWNERSHIP_WITNESS_UNASKED) {
         const bool is_asked =
             h->comparison == RUNS_COMPARISON_ASKED && member_find_live_by_id(n, h->id) != NULL;
@@ -104,7 +116,7 @@ static enum ownership_witness hear_witness(const struct runs_replication_at *h,
 static bool does_any_witness_lack_run(const struct runs_replication *c)
 {
     for (unsigned i = 0; i < c->n; i++) {
-        if (c->to[i].said == OWNERSHIP_WITNESS_LACKS) {
+        if (c->to[i].said == OWNERSHIP_WITNESS_LACKS || has_witness_left(c->node, &c->to[i])) {
             return true;
         }
     }
@@ -213,19 +225,25 @@ static void judge_run(struct runs_replication *c)
 
 void runs_hold_stored_run(struct runs_replication *c)
 {
-    if (c->n != 0) {
+    if (c->n != 0 && c->hold == RUNS_HOLD_NONE && !c->ended && c->run == NULL) {
         c->hold = RUNS_HOLD_ASKING;
         c->node->replicas->old_disk->may_hold_runs = true;
     }
 }
 
+void runs_hold_runs_without_witness(struct node *n)
+{
+    LIST_EACH (pos, &n->replicas->list) {
+        struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
+        if (c->is_doubted && does_any_witness_lack_run(c)) {
+            runs_hold_stored_run(c);
+        }
+    }
+}
+
 void runs_handle_missing_replica(struct node *n, struct ulid id, uint32_t replica_node)
 {
-    struct runs_replication *c = runs_replication_find(n, id);
-
-    if (c->hold == RUNS_HOLD_NONE && !c->ended && c->run == NULL) {
-        runs_hold_stored_run(c);
-    }
+    runs_hold_stored_run(runs_replication_find(n, id));
     runs_check_for_duplicate_run(n, id, replica_node);
 }
 

@@ -47,7 +47,8 @@ struct runs_contact {
     /* Not 0: it has evicted replicas of this node's runs, and gets no ended runs until it has so
      * much room. */
     uint64_t evicted_bytes;
-    bool lacked_replicas; /* the node had runs without replicas when it last went missing */
+    bool lacked_replicas;      /* the node had runs without replicas when it last went missing */
+    bool is_sent_owed_records; /* by uv_owed.c, at present */
 };
 void runs_init_contacts(struct node *n);
 void runs_free_contacts(struct node *n);
@@ -158,6 +159,8 @@ void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t repli
 void runs_init_old_disk_check(struct node *n);
 /* Holds a run that was loaded from the store, if it has replica nodes. */
 void runs_hold_stored_run(struct runs_replication *c);
+/* Call when this node has caught up: it knows by then which replica nodes have left. */
+void runs_hold_runs_without_witness(struct node *n);
 /* Call when a replica node lacks a run from before this node was away. */
 void runs_handle_missing_replica(struct node *n, struct ulid id, uint32_t replica_node);
 /* Releases held runs, or ends them as lost. Call at each tick, and when the node becomes active. */

@@ -492,8 +492,8 @@ static void continue_repair_scan(void *arg)
 }
 
 /* Called when the store has saved the id of each member's data directory, by which a replaced disk
- * is recognized. Before the scan of the runs goes on, each returned member whose ended runs this
- * node knows to be adopted is asked to recheck its runs, because it may not know that yet. */
+ * is recognized. Members get the records that they are owed. If release 0.6.0 has stored an
+ * adoption, the runs are unknown, so their former owner is asked to recheck all its runs. */
 static void on_disk_ids_stored(void *arg, int status)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);
@@ -507,6 +507,9 @@ static void on_disk_ids_stored(void *arg, int status)
     (void)buf_adds(&body, "{}");
     for (size_t i = 0; i < w->disks_len; i++) {
         const char *name = member_get_name(n, w->disks[i].node);
+        if (w->disks[i].is_owed) {
+            runs_send_owed_records(n, w->disks[i].node);
+        }
         if (w->disks[i].adopted_from && name != NULL) {
             peer_post(n, &n->scope, name, "/v1/peer/recheck", &body, RECHECK_MS, NULL, NULL);
         }
@@ -522,9 +525,9 @@ static void on_replica_acks_cleared(void *arg, int status)
     query_written(q, status);
 }
 
-/* Handles POST /v1/peer/recheck, from a member that knows runs of this node to be adopted. The
- * store forgets that the member has replicas, so the replica loop sends it those records again, and
- * the member refuses the records of the adopted runs. */
+/* Handles POST /v1/peer/recheck, from a member whose release 0.6.0 saw runs of this node adopted.
+ * The store forgets that the member has replicas, so the replica loop sends it those records again,
+ * and the member refuses the records of the adopted runs. */
 void runs_serve_replica_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
     base_asked(job_store_forget_replica_node(n->store, scope_of(q), cluster_hash_node_name(from),

@@ -339,4 +339,11 @@ void runs_confirm_ownership(struct node *n, struct scope *scope, const struct ru
 void runs_record_only_start(struct node *n, struct scope *scope, const struct run *attempt,
                             runs_confirmed_fn *fn, void *arg);
 
+/* -- uv_owed.c -- */
+
+void runs_send_owed_records(struct node *n, uint32_t member);
+/* Call before an end is stored. A replica node with this epoch's unfinished record asks for the
+ * end by itself. Any other would never get it if this node crashed before sending it. */
+void runs_owe_end_to_new_replica_nodes(struct node *n, const struct run *run);
+
 #endif

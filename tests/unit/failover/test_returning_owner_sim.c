@@ -129,3 +129,97 @@ SCENARIO(a_replica_follows_an_owner_whose_clock_was_set_back)
     assert_true(script_owns_run(0, id));
     virtual_cluster_stop();
 }
+
+static void restart_host(size_t host)
+{
+    virtual_node_kill(&virtual_hosts[host], false);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+    virtual_node_start(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[host]));
+}
+
+/* Each node has an end of its own, and takes the other for its replica node. */
+SCENARIO(two_ends_meet_although_both_owners_have_restarted)
+{
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("returning"), .nodes = 2, .replicas = 2 });
+    script_apply(0, "");
+    const struct ulid id = script_accept_delayed(0, 20).id;
+    struct script_answer answer;
+    script_intercept(0, 1, "replicate", VIRTUAL_RESET);
+    script_cancel(0, id, &answer);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_CANCELLED);
+    script_power_off(0);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_finish(1);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED);
+    restart_host(1);
+    script_intercept(0, 1, NULL, VIRTUAL_DELIVERED);
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[0]) &&
+                 script_owns_run(0, id) != script_owns_run(1, id));
+    assert_int_equal(script_record(0, id).state, script_record(1, id).state);
+    virtual_cluster_stop();
+}
+
+/* The replica node has the end from before the retry, so it asks for nothing. */
+SCENARIO(the_end_of_a_retry_reaches_the_replica_node_after_a_restart)
+{
+    struct script_answer answer;
+
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("returning"), .nodes = 2, .replicas = 2 });
+    script_apply(0, "");
+    const struct ulid id = script_accept_delayed(0, 600).id;
+    script_cancel(0, id, &answer);
+    SCRIPT_AWAIT(answer.came && script_record(1, id).state == RUN_CANCELLED);
+    script_power_off(1);
+    script_pass(20);
+    script_retry(0, id, &answer);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_finish(0);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_SUCCEEDED);
+    restart_host(0);
+    virtual_node_start(&virtual_hosts[1]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[1]) &&
+                 script_record(1, id).state == RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
+/* n0 goes away with a run. Its only replica node takes the run over, and leaves for good. */
+static void return_after_witness_has_left(bool is_cable_pulled)
+{
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("returning"), .nodes = 5, .replicas = 2 });
+    script_set_minority_wait(3600);
+    script_set_repair_after(1);
+    script_apply(0, "");
+    const struct run run = script_accept_delayed(0, 20);
+    const size_t witness = script_host_of(run.replica_nodes[0]);
+    is_cable_pulled ? virtual_split_begin(BIT(0)) : script_power_off(0);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    for (size_t host = 1; host < 5; host++) {
+        script_finish(host);
+    }
+    SCRIPT_AWAIT(script_record(witness, run.id).state == RUN_SUCCEEDED);
+    virtual_node_hand_over(&virtual_hosts[witness]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[witness]));
+    for (size_t host = 1; host < 5; host++) { /* no node sends its record unasked */
+        script_intercept(host, 0, "replicate", VIRTUAL_RESET);
+    }
+    is_cable_pulled ? virtual_split_end() : virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[0]) && !script_owns_run(0, run.id));
+    script_pass(30);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_restarted_owner_asks_all_members_if_its_replica_node_has_left)
+{
+    return_after_witness_has_left(false);
+}
+
+SCENARIO(an_owner_that_was_cut_off_asks_them_too)
+{
+    return_after_witness_has_left(true);
+}
