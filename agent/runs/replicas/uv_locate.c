@@ -99,15 +99,17 @@ static bool on_location_reply(void *arg, const struct cluster_reply *reply)
     return is_usable;
 }
 
-/* Has the entry node made this id after it went missing? Then it is running beyond a split, where
- * it may have found no replica node. */
+/* Has the entry node made this id after it went missing, by its own clock? Then it is running
+ * beyond a split, where it may have found no replica node. */
 static bool is_id_from_beyond_split(const struct node *n, struct ulid id)
 {
     struct roster_absent absent;
 
     for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         if (absent.counts && cluster_hash_node_name(str_of(absent.name)) == ulid_node(id)) {
-            return ulid_ms(id) + absent.away_ms > (uint64_t)sys_wall_us() / 1000;
+            const int64_t ahead_ms =
+                table_read_comparison(table_core(n->table), str_of(absent.name)).heard_ahead_ms;
+            return (int64_t)(ulid_ms(id) + absent.away_ms) > sys_wall_us() / 1000 + ahead_ms;
         }
     }
     return false;
@@ -163,15 +165,13 @@ static void compare_own_record(struct locating *x, const struct run *own)
     query_all_members(x);
 }
 
-/* May another node have adopted and retried this node's run while this node was away? The replica
- * loop learns of such adoptions only some seconds after the node has caught up. */
+/* May another node have adopted and retried this node's run while this node was away? The records
+ * that this node is owed (uv_owed.c) arrive only some seconds after it has caught up. The time of
+ * the run's end tells nothing, because it may be from another machine's clock. */
 static bool may_have_missed_retry(const struct node *n, const struct run *run)
 {
-    const int64_t back_for_us = (int64_t)fitness_get_catch_up_age_ms(n) * 1000;
-
     return run_has_ended_unsuccessfully(run) &&
-           (!fitness_is_active(n) ||
-            (back_for_us != 0 && run->ended_us < sys_wall_us() - back_for_us));
+           (!fitness_is_active(n) || fitness_get_catch_up_age_ms(n) != 0);
 }
 
 static void on_local_record_read(void *arg, int status, const struct run *run, bool own)

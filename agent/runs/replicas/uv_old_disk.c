@@ -40,11 +40,20 @@ struct runs_old_disk {
 
 enum ownership_age runs_find_record_age(const struct node *n, struct ulid run)
 {
+    const struct runs_replication *c = runs_replication_find(n, run);
+    const int64_t restored_us = roster_get_restore_time_us(n);
+
     if (n->replicas->old_disk->checked_ms == 0) {
         return OWNERSHIP_UNCHECKED;
     }
-    return (int64_t)ulid_ms(run) * 1000 < roster_get_restore_time_us(n) ? OWNERSHIP_RESTORED
-                                                                        : OWNERSHIP_CURRENT;
+    if (restored_us == 0 || (c != NULL && !c->ended && c->is_from_after_restore)) {
+        return OWNERSHIP_CURRENT;
+    }
+    /* After a further restart, only the ids of this node's own clock can be told apart. */
+    if (ulid_node(run) == n->id32 && (int64_t)ulid_ms(run) * 1000 >= restored_us) {
+        return OWNERSHIP_CURRENT;
+    }
+    return OWNERSHIP_RESTORED;
 }
 
 /* Does the roster have the member's present disk? A member may learn only by catching up that its

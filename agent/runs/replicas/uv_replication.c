@@ -107,6 +107,7 @@ static struct runs_replication *runs_replication_new(struct node *n, const struc
     c->node = n;
     c->id = run->id;
     c->batch_index = run->batch_index;
+    c->is_from_after_restore = roster_get_restore_time_us(n) != 0;
     buf_init(&c->record, RECORD_MAX);
     sync_replica_nodes(c, run, has);
     list_push_back(&n->replicas->list, &c->link);
@@ -659,7 +660,7 @@ bool runs_is_ended_run_still_in_queue(const struct node *n, const struct run *en
 void runs_replicate_recovered_run(struct node *n, const struct run *run)
 {
     if (runs_replication_find(n, run->id) == NULL) {
-        (void)runs_replication_new(n, run, true);
+        runs_replication_new(n, run, true)->is_from_after_restore = false;
     }
 }
 

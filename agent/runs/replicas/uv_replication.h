@@ -88,7 +88,8 @@ struct runs_replication {
     /* the run came from another owner, and its former nodes are still to be notified */
     bool adopted;
     uint32_t refused_by; /* a replica node whose winning record is being stored here; else 0 */
-    bool is_doubted;  /* this node was away, and no replica node has confirmed the record since */
+    bool is_doubted; /* this node was away, and no replica node has confirmed the record since */
+    bool is_from_after_restore; /* accepted or adopted after this node had noticed a restore */
     bool is_stranded; /* the run has ended, and its replica nodes have died without that record */
     bool has_key;     /* the run is being accepted under a key */
     bool moved;       /* the replica nodes differ from those in the stored record */

@@ -7,7 +7,7 @@
 #include "tests/lib/virtual_split.h"
 
 /* Returns a cancelled run of host 0. That host is down, and host 1 has adopted the run. */
-static struct ulid make_adopted_run(void)
+static struct ulid make_adopted_run(int64_t clock_ahead_s)
 {
     struct script_answer answer;
 
@@ -16,9 +16,11 @@ static struct ulid make_adopted_run(void)
     script_set_repair_after(1);
     script_apply(0, "");
     const struct ulid id = script_accept_delayed(0, 600).id;
+    virtual_hosts[0].wall_off_us = clock_ahead_s * 1000000;
     script_cancel(0, id, &answer);
     SCRIPT_AWAIT(answer.came && script_record(1, id).state == RUN_CANCELLED);
     script_power_off(0);
+    virtual_hosts[0].wall_off_us = 0;
     SCRIPT_AWAIT(script_owns_run(1, id));
     return id;
 }
@@ -54,7 +56,7 @@ static void await_only_success(struct ulid id)
 
 SCENARIO(an_adoption_alone_does_not_stop_a_retry)
 {
-    const struct ulid id = make_adopted_run();
+    const struct ulid id = make_adopted_run(0);
 
     assert_int_equal(retry_at_former_owner(id), ANSWER_OK);
     await_only_success(id);
@@ -62,13 +64,40 @@ SCENARIO(an_adoption_alone_does_not_stop_a_retry)
 
 SCENARIO(a_retry_at_the_new_owner_stops_a_retry_at_the_former)
 {
-    const struct ulid id = make_adopted_run();
+    const struct ulid id = make_adopted_run(0);
     struct script_answer answer;
 
     script_retry(1, id, &answer);
     SCRIPT_AWAIT(script_seen.starts == 1);
     assert_int_equal(retry_at_former_owner(id), ANSWER_CONFLICT);
     await_only_success(id);
+}
+
+static void note_user_retries(void *arg, const char *name, const struct run *run)
+{
+    *(int *)arg = run->user_retries;
+}
+
+/* An end has the time of its executor, which may be later than the owner's return. */
+SCENARIO(a_former_owner_shows_a_retry_whatever_the_time_of_the_end)
+{
+    const struct ulid id = make_adopted_run(55);
+    struct script_answer answer;
+    static int user_retries = -1;
+
+    script_retry(1, id, &answer);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_intercept(0, 1, "replicate", VIRTUAL_RESET);
+    script_intercept(1, 0, "replicate", VIRTUAL_RESET);
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[0]) &&
+                 fitness_is_active(virtual_hosts[0].node));
+    (void)virtual_be(&virtual_hosts[0]);
+    runs_locate_run(virtual_hosts[0].node, &virtual_hosts[0].node->scope, id, note_user_retries,
+                    &user_retries);
+    SCRIPT_AWAIT(user_retries >= 0);
+    assert_int_equal(user_retries, 1);
+    virtual_cluster_stop();
 }
 
 /* n0 goes away with a run. Its only replica node takes the run over, and leaves. When n0 returns,
@@ -204,8 +233,8 @@ static void return_after_witness_has_left(bool is_cable_pulled)
     SCRIPT_AWAIT(script_record(witness, run.id).state == RUN_SUCCEEDED);
     virtual_node_hand_over(&virtual_hosts[witness]);
     SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[witness]));
-    for (size_t host = 1; host < 5; host++) { /* no node sends its record unasked */
-        script_intercept(host, 0, "replicate", VIRTUAL_RESET);
+    for (size_t host = 1; host < 5; host++) { /* no new replica node refuses its record in time */
+        script_intercept(0, host, "replicate", VIRTUAL_RESET);
     }
     is_cable_pulled ? virtual_split_end() : virtual_node_start(&virtual_hosts[0]);
     SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[0]) && !script_owns_run(0, run.id));

@@ -161,6 +161,19 @@ SCENARIO(a_run_that_a_node_accepts_while_it_is_cut_off_is_not_unknown)
     virtual_cluster_stop();
 }
 
+SCENARIO(nor_is_it_unknown_if_the_clock_of_that_node_is_behind)
+{
+    begin_cluster(3, 2, "");
+    script_set_minority_wait(HOUR_S);
+    virtual_hosts[0].wall_off_us = 50 * 1000000;
+    script_pass(60);
+    virtual_split_begin(BIT(2));
+    script_pass(25); /* less than the clocks differ */
+    assert_false(virtual_node_sees(&virtual_hosts[0], &virtual_hosts[2]));
+    assert_int_equal(read_run(0, script_accept(2, "").id), ANSWER_STARTING);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_run_whose_copies_are_all_on_dead_nodes_is_not_unknown_while_they_count)
 {
     begin_cluster(5, 2, "");

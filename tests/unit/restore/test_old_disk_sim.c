@@ -1,6 +1,6 @@
 /* A node returns with an earlier state of its disk (tests/lib/virtual_script.h). */
 #include "agent/cluster/uv_roster.h"
-#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/replicas/uv_ownership.h"
 #include "agent/runs/uv_runs.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
@@ -404,5 +404,21 @@ SCENARIO(a_restored_node_gets_its_later_writes_back_from_a_node_that_was_down)
     for (size_t host = 0; host < 3; host++) {
         assert_true(has_job(host, "later") && has_job(host, "first") && has_job(host, "second"));
     }
+    virtual_cluster_stop();
+}
+
+/* n0 has adopted the run from a node whose clock is ahead, so the id is later than the restore. */
+SCENARIO(a_run_is_from_the_backup_whatever_the_clock_of_its_entry_node)
+{
+    begin_cluster(2, 2, "");
+    virtual_hosts[1].wall_off_us = 55 * 1000000;
+    const struct ulid id = script_accept_delayed(1, 600).id;
+    script_take_over(0, id);
+    take_snapshot(0);
+    start_from_snapshot(0, virtual_snapshot_restore);
+    const struct node *n = virtual_hosts[0].node;
+    SCRIPT_AWAIT(runs_find_record_age(n, id) != OWNERSHIP_UNCHECKED);
+    assert_int_equal(runs_find_record_age(n, id), OWNERSHIP_RESTORED);
+    assert_int_equal(runs_find_record_age(n, script_accept_delayed(0, 600).id), OWNERSHIP_CURRENT);
     virtual_cluster_stop();
 }
