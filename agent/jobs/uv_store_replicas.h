@@ -76,14 +76,14 @@ int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint
 enum { JOB_OWED_MAX = 128 };
 struct job_owed {
     uint32_t node;
-    struct ulid after; /* the cursor, as in struct job_placements */
-    size_t len;        /* 0: the end */
+    size_t len;
     struct ulid v[JOB_OWED_MAX];
 };
 /* Adds a run, no later than the writes that are requested after this call. */
 void job_store_owe_record(struct job_store *s, struct ulid id, uint32_t node);
-int job_store_list_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
-                        job_store_done_fn *fn, void *arg);
+/* Reads up to JOB_OWED_MAX records and replicas that `node` is owed, in the order of their ids. */
+int job_store_list_owed(struct job_store *s, struct scope *scope, uint32_t node, struct ulid after,
+                        job_store_runs_fn *fn, void *arg);
 int job_store_clear_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
                          job_store_done_fn *fn, void *arg);
 

@@ -343,7 +343,7 @@ TEST(a_replica_node_remembers_whose_ended_run_was_adopted)
 {
     struct fixture *f = make();
     struct run r = new_run(f, "", T0);
-    struct job_owed page = { .node = 9 };
+    struct job_owed page = { .node = 9, .len = 1, .v = { r.id } };
 
     r.owner = 9;
     finish(&r, RUN_SUCCEEDED, T0 + 1);
@@ -358,9 +358,9 @@ TEST(a_replica_node_remembers_whose_ended_run_was_adopted)
     assert_true(is_node_owed(f, 9, 1));
     assert_true(is_node_owed(f, 9, 1)); /* until it has confirmed */
     assert_false(is_node_owed(f, 11, 1));
-    assert_int_equal(job_store_list_owed(f->s, NULL, &page, on_done, f), 0);
+    assert_int_equal(job_store_list_owed(f->s, NULL, 9, (struct ulid){}, on_runs, f), 0);
     await(f, 1);
-    assert_true(page.len == 1 && ulid_eq(page.v[0], r.id));
+    assert_true(f->n == 1 && f->runs[0].owner == 11);
     assert_int_equal(job_store_clear_owed(f->s, NULL, &page, on_done, f), 0);
     await(f, 1);
     assert_false(is_node_owed(f, 9, 1));

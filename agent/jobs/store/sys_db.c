@@ -290,7 +290,11 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_OWED_DELETE] = "DELETE FROM record_owed WHERE id = ? AND node = ?",
     [JOB_ST_OWED_DELETE_RUN] = "DELETE FROM record_owed WHERE id = ?",
     [JOB_ST_OWED_DELETE_NODE] = "DELETE FROM record_owed WHERE node = ?",
-    [JOB_ST_OWED_LIST] = "SELECT id FROM record_owed WHERE node = ? AND id > ? ORDER BY id LIMIT ?",
+    [JOB_ST_OWED_ANY] = "SELECT 1 FROM record_owed WHERE node = ? LIMIT 1",
+    [JOB_ST_OWED_LIST] = "SELECT coalesce(run.record, copy.record) FROM record_owed AS o"
+                         " LEFT JOIN run ON run.id = o.id LEFT JOIN copy ON copy.id = o.id"
+                         " WHERE o.node = ? AND o.id > ? AND coalesce(run.id, copy.id) IS NOT NULL"
+                         " ORDER BY o.id LIMIT ?",
     [JOB_ST_MERGED_PUT] =
         "INSERT OR IGNORE INTO run_merged(id, epoch, owner, record) VALUES(?,?,?,?)",
     [JOB_ST_MERGED_COUNT] = "SELECT count(*) FROM run_merged WHERE id = ?",
@@ -467,9 +471,6 @@ int job_db_open(const char *dir, bool writer, uint64_t max_bytes, struct job_db 
     };
     struct job_db *db = mem_zalloc(sizeof *db);
 
-    if (db == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the store of runs");
-    }
     db->sql = (struct sys_sqlite){
         .name = "store", .sql = statements, .st = db->st, .len = JOB_ST_COUNT_
     };

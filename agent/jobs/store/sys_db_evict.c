@@ -87,18 +87,14 @@ static struct share *find_share(const struct job_db_shares *s, struct str job, s
     return low < s->len && str_eqs(job, s->v[low].job) ? &s->v[low] : NULL;
 }
 
-static int add_to_share(struct job_db_shares *s, struct str job, int64_t ended_us, int64_t bytes)
+static void add_to_share(struct job_db_shares *s, struct str job, int64_t ended_us, int64_t bytes)
 {
     size_t at = 0;
     struct share *v = find_share(s, job, &at);
 
     if (v == NULL && (s->v == NULL || s->len == s->cap)) {
-        struct share *more = mem_realloc(s->v, (2 * s->cap + 16) * sizeof *more);
-        if (more == NULL) {
-            return -ENOMEM;
-        }
-        s->v = more;
         s->cap = 2 * s->cap + 16;
+        s->v = mem_realloc(s->v, s->cap * sizeof *s->v);
     }
     if (v == NULL) {
         v = &s->v[at];
@@ -113,7 +109,6 @@ static int add_to_share(struct job_db_shares *s, struct str job, int64_t ended_u
         v->from_us = ended_us - 1;
         v->passed_us = v->skipped == 0 ? v->from_us : v->passed_us;
     }
-    return 0;
 }
 
 void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
@@ -126,9 +121,7 @@ void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char
         return;
     }
     s->total += bytes;
-    if (add_to_share(s, str_of(job), ended_us, bytes) != 0) {
-        job_db_shares_forget(db, pool);
-    }
+    add_to_share(s, str_of(job), ended_us, bytes);
 }
 
 void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool)
@@ -250,10 +243,7 @@ static int count_shares(struct job_db *db, enum job_db_total_name pool, struct s
     }
     job_db_shares_forget(db, pool);
     struct job_db_shares *s = db->shares[pool] = mem_zalloc(sizeof *s + len * sizeof s->tenants[0]);
-    if (s == NULL || (s->list = mem_strndup(tenants.n != 0 ? tenants.p : "", tenants.n)) == NULL) {
-        job_db_shares_forget(db, pool);
-        return -ENOMEM;
-    }
+    s->list = mem_strndup(tenants.n != 0 ? tenants.p : "", tenants.n);
     s->total = total;
     s->tenants_len = len;
     tenants = str_of(s->list);
@@ -262,8 +252,8 @@ static int count_shares(struct job_db *db, enum job_db_total_name pool, struct s
     }
     struct sys_sqlite_use u = ended_after(db, pool, 0);
     while (r == 0 && sys_sqlite_row(&u)) {
-        r = add_to_share(s, sys_sqlite_column(&u, JOB), sqlite3_column_int64(u.st, ENDED),
-                         sqlite3_column_int64(u.st, BYTES));
+        add_to_share(s, sys_sqlite_column(&u, JOB), sqlite3_column_int64(u.st, ENDED),
+                     sqlite3_column_int64(u.st, BYTES));
     }
     const int ended = sys_sqlite_end(&u);
     r = r != 0 ? r : ended;

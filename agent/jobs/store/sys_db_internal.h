@@ -113,6 +113,7 @@ enum job_db_statement {
     JOB_ST_OWED_DELETE,
     JOB_ST_OWED_DELETE_RUN,
     JOB_ST_OWED_DELETE_NODE,
+    JOB_ST_OWED_ANY,
     JOB_ST_OWED_LIST,
     JOB_ST_MERGED_PUT,
     JOB_ST_MERGED_COUNT,
@@ -546,7 +547,6 @@ int job_db_trim_expired_runs(struct job_db *db, int64_t now_us, uint64_t most, s
 
 int job_db_owe_record(struct job_db *db, const struct ulid *id, uint32_t node);
 int job_db_is_node_owed(struct job_db *db, uint32_t node, bool *ret);
-int job_db_list_owed(struct job_db *db, struct job_owed *page);
 int job_db_clear_owed(struct job_db *db, const struct job_owed *page);
 int job_db_clear_owed_run(struct job_db *db, const struct ulid *id);
 

@@ -1,6 +1,4 @@
 /* The records that this node owes to other nodes (struct job_owed in uv_store_replicas.h). */
-#include <string.h>
-
 #include "agent/jobs/store/sys_db_internal.h"
 
 static int run_for_pair(struct job_db *db, enum job_db_statement which, const struct ulid *id,
@@ -18,42 +16,13 @@ int job_db_owe_record(struct job_db *db, const struct ulid *id, uint32_t node)
     return run_for_pair(db, JOB_ST_OWED_PUT, id, node);
 }
 
-static struct sys_sqlite_use select_owed(struct job_db *db, uint32_t node, const struct ulid *after,
-                                         int64_t limit)
-{
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_OWED_LIST);
-
-    sys_sqlite_bind_i64(&u, node);
-    job_db_bind_id(&u, after);
-    sys_sqlite_bind_i64(&u, limit);
-    return u;
-}
-
 int job_db_is_node_owed(struct job_db *db, uint32_t node, bool *ret)
 {
-    const struct ulid first = {};
-    struct sys_sqlite_use u = select_owed(db, node, &first, 1);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_OWED_ANY);
 
+    sys_sqlite_bind_i64(&u, node);
     *ret = sys_sqlite_row(&u);
     return sys_sqlite_end(&u);
-}
-
-int job_db_list_owed(struct job_db *db, struct job_owed *page)
-{
-    struct sys_sqlite_use u = select_owed(db, page->node, &page->after, JOB_OWED_MAX);
-
-    page->len = 0;
-    while (sys_sqlite_row(&u)) {
-        const struct str id = sys_sqlite_column(&u, 0);
-        if (id.n == sizeof page->after.b) {
-            memcpy(page->v[page->len++].b, id.p, id.n);
-        }
-    }
-    const int r = sys_sqlite_end(&u);
-    if (r == 0 && page->len != 0) {
-        page->after = page->v[page->len - 1];
-    }
-    return r;
 }
 
 int job_db_clear_owed(struct job_db *db, const struct job_owed *page)

@@ -5,16 +5,11 @@
 #include "agent/jobs/store/sys_db_internal.h"
 #include "common/mem.h"
 
-static int start_add(struct job_starts *all, const struct run *r)
+static void start_add(struct job_starts *all, const struct run *r)
 {
     if (all->n == all->cap) {
-        size_t cap = all->cap != 0 ? 2 * all->cap : 64;
-        struct job_start *v = mem_realloc(all->v, cap * sizeof *v);
-        if (v == NULL) {
-            return -ENOMEM;
-        }
-        all->v = v;
-        all->cap = cap;
+        all->cap = all->cap != 0 ? 2 * all->cap : 64;
+        all->v = mem_realloc(all->v, all->cap * sizeof *all->v);
     }
     struct job_start *s = &all->v[all->n++];
     s->run = r->id;
@@ -23,7 +18,6 @@ static int start_add(struct job_starts *all, const struct run *r)
     s->at_us = r->started_us;
     run_set_text(s->job, sizeof s->job, str_of(r->job));
     run_set_text(s->profile, sizeof s->profile, str_of(r->profile));
-    return 0;
 }
 
 static int add_from(struct job_db *db, enum job_db_statement which, struct str jobs,
@@ -37,7 +31,7 @@ static int add_from(struct job_db *db, enum job_db_statement which, struct str j
     while (rc == 0 && ret->n < JOB_STARTS_MAX && sys_sqlite_row(&u)) {
         rc = job_db_read_run(&u, 0, r);
         if (rc == 0 && r->started_us >= since_us && !run_is_batch(r)) {
-            rc = start_add(ret, r);
+            start_add(ret, r);
         }
         rc = rc == -EBADMSG ? 0 : rc; /* an unreadable record is skipped */
     }
@@ -51,7 +45,7 @@ int job_db_starts(struct job_db *db, struct str jobs, int64_t since_us, struct j
                                                   JOB_ST_STARTS_BEFORE, JOB_ST_STARTS_REPLICAS_LIVE,
                                                   JOB_ST_STARTS_REPLICAS_ENDED };
     struct run *r = mem_zalloc(sizeof *r);
-    int rc = r != NULL ? 0 : -ENOMEM;
+    int rc = 0;
 
     ret->n = 0;
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(from); i++) {

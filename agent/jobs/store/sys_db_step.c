@@ -33,9 +33,10 @@ int job_db_read_steps(struct job_db *db, const struct ulid *root, struct run **r
     const size_t steps = sys_sqlite_row(&u) ? (size_t)sqlite3_column_int64(u.st, 0) : 0;
     const size_t limit = steps < JOB_STORE_STEPS_MAX ? steps + 1 : JOB_STORE_STEPS_MAX;
     const int r = sys_sqlite_end(&u);
-    if (r != 0 || (*ret = mem_calloc(limit, sizeof **ret)) == NULL) {
-        return r != 0 ? r : -ENOMEM;
+    if (r != 0) {
+        return r;
     }
+    *ret = mem_calloc(limit, sizeof **ret);
     u = sys_sqlite_use(&db->sql, JOB_ST_STEPS);
     job_db_bind_id(&u, root);
     return job_db_read_runs(&u, limit, *ret, ret_n, ret_more);

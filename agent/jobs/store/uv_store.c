@@ -21,36 +21,13 @@
 
 static void free_request(struct store_request *q)
 {
-    job_free(q->job);
-    for (size_t i = 0; i < q->jobs_n; i++) {
-        job_free(q->jobs[i]);
+    if (q->free_op != NULL) {
+        q->free_op(q->op);
     }
-    mem_free(q->jobs);
-    mem_free(q->runs);
-    mem_free(q->gone);
-    mem_free(q->search);
-    mem_free(q->batched);
-    mem_free(q->starts.v);
-    mem_free(q->entries);
-    mem_free(q->job_stats);
-    mem_free(q->retention);
-    buf_release(&q->text);
-    body_release(&q->payload);
     if (q->scope != NULL) {
         scope_drop(q->scope);
     }
     mem_free(q);
-}
-
-/* Clears the results of an earlier call of work(), so that it can run again. */
-static void forget_results(struct store_request *q)
-{
-    q->job = job_free(q->job);
-    for (size_t i = 0; i < q->jobs_n; i++) {
-        q->jobs[i] = job_free(q->jobs[i]);
-    }
-    q->jobs_n = 0;
-    q->n = 0;
 }
 
 /* Runs one request inside the open transaction, in a savepoint, so that a failure leaves nothing
@@ -62,8 +39,7 @@ static int work_in_savepoint(struct job_db *db, struct store_request *q)
     if (r != 0) {
         return r;
     }
-    forget_results(q);
-    r = q->work(db, q);
+    r = q->work(db, q->op);
     r = r != 0 ? r : job_db_settle(db);
     if (r != 0 && job_db_in_transaction(db)) {
         job_db_unsettle(db);
@@ -79,8 +55,7 @@ static int work_at_once(struct job_db *db, struct store_request *q, bool *ret_un
 {
     uint64_t before = job_db_changes(db);
 
-    forget_results(q);
-    int r = q->work(db, q);
+    int r = q->work(db, q->op);
     *ret_undo = r != 0 && job_db_changes(db) != before;
     return r;
 }
@@ -198,7 +173,7 @@ static void read_batch(struct store_lane *l, struct list *batch)
     LIST_EACH (i, batch) {
         struct store_request *q = LIST_ITEM(i, struct store_request, link);
         const int r = job_db_begin_read(l->db);
-        q->status = r != 0 ? r : q->work(l->db, q);
+        q->status = r != 0 ? r : q->work(l->db, q->op);
         job_db_end_read(l->db);
     }
 }
@@ -310,21 +285,22 @@ static void lane_main(void *arg)
 
 /* --- on the loop: requests --- */
 
-struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work,
-                                            store_done_fn *done, void *arg)
+struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work, void *op,
+                                            store_free_fn *free_op, job_store_done_fn *done,
+                                            void *arg)
 {
-    struct store_request *q = mem_zalloc(sizeof *q);
+    struct store_request *q = mem_alloc(sizeof *q);
 
-    if (q != NULL) {
-        list_init(&q->link);
-        list_init(&q->bodies);
-        buf_init(&q->text, JOB_TEXT_MAX);
-        q->scope = scope;
-        q->work = work;
-        q->done = done;
-        q->arg = arg;
-    }
+    *q = (struct store_request){
+        .scope = scope, .work = work, .op = op, .free_op = free_op, .done = done, .arg = arg
+    };
+    list_init(&q->link);
     return q;
+}
+
+void job_store_free_op(void *op)
+{
+    mem_free(op);
 }
 
 /* Fails a request that never reached its thread. The callbacks run later on the loop, in the order
@@ -336,13 +312,10 @@ static void fail_soon(struct job_store *s, struct store_request *q, int status)
     loop_defer_post(s->owner.loop, &s->fail_defer);
 }
 
-static int take_request(struct job_store *s, const struct store_request *q)
+static int take_request(const struct job_store *s)
 {
     if (s->closing) {
         return -ECANCELED;
-    }
-    if (buf_error(&q->text) != 0) {
-        return buf_error(&q->text);
     }
     return s->pending >= s->max_pending ? -ENOBUFS : 0;
 }
@@ -378,19 +351,34 @@ static void hand_over(struct store_lane *l, struct list *requests)
     }
 }
 
-void job_store_send(struct job_store *s, struct store_lane *l, struct store_request *q)
+int job_store_send(struct job_store *s, enum store_lane_id lane, struct store_request *q)
 {
-    int err = take_request(s, q);
+    int err = take_request(s);
     struct list alone;
 
     count_pending(s, q);
     if (err != 0) {
         fail_soon(s, q, err);
-        return;
+        return 0;
     }
     list_init(&alone);
     list_push_back(&alone, &q->link);
-    hand_over(l, &alone);
+    hand_over(&s->lanes[lane], &alone);
+    return 0;
+}
+
+int job_store_read(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
+                   store_free_fn *free_op, job_store_done_fn *done, void *arg)
+{
+    return job_store_send(s, STORE_READER,
+                          job_store_request_new(scope, work, op, free_op, done, arg));
+}
+
+int job_store_write(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
+                    store_free_fn *free_op, job_store_done_fn *done, void *arg)
+{
+    return job_store_send(s, STORE_WRITER,
+                          job_store_request_new(scope, work, op, free_op, done, arg));
 }
 
 /* --- on the loop: lazy writes, which have no callback --- */
@@ -403,8 +391,8 @@ static void lazy_flush(struct job_store *s)
     list_init(&all);
     while (!list_empty(&s->lazy)) {
         struct list *i = s->lazy.next;
-        (void)map_remove(&s->lazy_of,
-                         ulid_key(&LIST_ITEM(i, struct store_request, link)->runs[0].id));
+        const struct store_put *put = LIST_ITEM(i, struct store_request, link)->op;
+        (void)map_remove(&s->lazy_of, ulid_key(&put->run.id));
         list_remove(i);
         list_push_back(&all, i);
     }
@@ -420,18 +408,16 @@ static void lazy_due(struct loop_timer *t)
 
 void job_store_send_lazily(struct job_store *s, struct store_request *q)
 {
-    int err = take_request(s, q);
+    const struct store_put *put = q->op;
+    const int err = take_request(s);
 
-    if (err == 0 && map_add(&s->lazy_of, ulid_key(&q->runs[0].id), q) != 0) {
-        /* No memory to hold the write back, so send it now. */
-        job_store_send(s, &s->lanes[STORE_WRITER], q);
-        return;
-    }
     count_pending(s, q);
     if (err != 0) {
         fail_soon(s, q, err);
         return;
     }
+    const int added = map_add(&s->lazy_of, ulid_key(&put->run.id), q);
+    INSIST(added == 0); /* the map holds max_pending requests */
     if (list_empty(&s->lazy)) {
         loop_timer_start(&s->lazy_timer, STORE_LAZY_MS, 0);
     }
@@ -454,19 +440,20 @@ void job_store_lazy_first(struct job_store *s, const struct ulid *id)
 bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool lazily)
 {
     struct store_request *q = map_get(&s->lazy_of, ulid_key(&run->id));
-    const struct run *had = q != NULL ? &q->runs[0] : NULL;
 
     if (q == NULL) {
         return false;
     }
+    struct store_put *put = q->op;
+    const struct run *had = &put->run;
     bool newer =
         run->epoch > had->epoch || (run->epoch == had->epoch && run->attempt >= had->attempt);
-    if (q->has_former || !newer || run_is_ended(had)) {
+    if (put->former != NULL || !newer || run_is_ended(had)) {
         job_store_lazy_first(s, &run->id);
         return false;
     }
     if (lazily) {
-        q->runs[0] = *run; /* the write keeps its position in the list */
+        put->run = *run; /* the write keeps its position in the list */
         return true;
     }
     (void)map_remove(&s->lazy_of, ulid_key(&run->id));
@@ -482,9 +469,13 @@ static void answer(struct job_store *s, struct store_request *q)
     if (q->status == 0) {
         s->counters.requests++;
     }
-    job_store_bodies_written(s, q);
-    if (q->scope == NULL || !scope_ended(q->scope)) {
-        q->done(s, q);
+    if (q->bodies != NULL) {
+        job_store_bodies_written(s, q->bodies, q->status);
+    }
+    if (q->done == NULL) {
+        s->counters.lazy_failed += q->status != 0;
+    } else if (q->scope == NULL || !scope_ended(q->scope)) {
+        q->done(q->arg, q->status);
     }
     free_request(q);
 }
@@ -628,9 +619,6 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
 {
     struct job_store *s = mem_zalloc(sizeof *s);
 
-    if (s == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the store of runs");
-    }
     s->cfg = *cfg;
     atomic_init(&s->min_free_bytes, cfg->min_free_bytes);
     s->max_pending = cfg->max_pending != 0 ? cfg->max_pending : 65536;

@@ -124,11 +124,11 @@ static void to_staged(struct job_store *s, struct entry *x, uint64_t wait_ms)
     }
 }
 
-static void to_writing(struct store_request *q, struct entry *x)
+static void to_writing(struct store_bodies *bodies, struct entry *x)
 {
     x->state = ENTRY_WRITING;
     list_remove(&x->link);
-    list_push_back(&q->bodies, &x->link);
+    list_push_back(&bodies->list, &x->link);
 }
 
 static void to_cached(struct job_bodies *b, struct entry *x)
@@ -153,9 +153,6 @@ int job_store_stage_body(struct job_store *s, struct job_body_key key, struct st
         return -ENOBUFS; /* payloads are exempt: the number of pending requests limits them */
     }
     struct entry *x = mem_alloc(sizeof *x + bytes.n);
-    if (x == NULL) {
-        return -ENOMEM;
-    }
     *x = (struct entry){ .key = key, .report = report, .len = bytes.n };
     list_init(&x->link);
     memcpy(x->bytes, bytes.n != 0 ? bytes.p : "", bytes.n);
@@ -163,10 +160,7 @@ int job_store_stage_body(struct job_store *s, struct job_body_key key, struct st
     uv_mutex_lock(&b->lock);
     const int r = map_add(&b->by_key, key_text(&x->key), x);
     uv_mutex_unlock(&b->lock);
-    if (r != 0) {
-        mem_free(x);
-        return r;
-    }
+    INSIST(r == 0);
     b->unwritten_bytes += x->len;
     to_staged(s, x, STORE_LAZY_MS);
     return 0;
@@ -190,16 +184,6 @@ void job_store_forget_bodies(struct job_store *s, struct ulid id, uint32_t attem
 
 /* ---- bodies that are written with a record ---- */
 
-size_t job_store_forget_deleted_runs(struct job_store *s, const struct store_request *q)
-{
-    const size_t len = q->status == 0 ? q->n : 0;
-
-    for (size_t i = 0; i < len; i++) {
-        job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
-    }
-    return len;
-}
-
 bool job_store_has_staged(const struct job_store *s, const struct ulid *id)
 {
     LIST_EACH (pos, &s->bodies->staged) {
@@ -210,21 +194,24 @@ bool job_store_has_staged(const struct job_store *s, const struct ulid *id)
     return false;
 }
 
-void job_store_take_staged(struct job_store *s, struct store_request *q)
+void job_store_take_staged(struct job_store *s, const struct ulid *id, struct store_bodies *ret)
 {
+    list_init(&ret->list);
     LIST_EACH_SAFE (pos, &s->bodies->staged) {
         struct entry *x = LIST_ITEM(pos, struct entry, link);
-        if (ulid_eq(x->key.id, q->runs[0].id)) {
-            to_writing(q, x);
+        if (ulid_eq(x->key.id, *id)) {
+            to_writing(ret, x);
         }
     }
 }
 
-int job_store_write_bodies(struct job_db *db, struct store_request *q)
+int job_store_write_bodies(struct job_db *db, void *bodies)
 {
-    LIST_EACH (pos, &q->bodies) {
+    const struct store_bodies *all = bodies;
+
+    LIST_EACH (pos, &all->list) {
         const struct entry *x = LIST_ITEM(pos, struct entry, link);
-        const int r = job_db_body_put(db, &x->key, (struct str){ x->bytes, x->len }, q->alone_us);
+        const int r = job_db_body_put(db, &x->key, (struct str){ x->bytes, x->len }, all->alone_us);
         if (r != 0) {
             return r;
         }
@@ -232,23 +219,23 @@ int job_store_write_bodies(struct job_db *db, struct store_request *q)
     return 0;
 }
 
-void job_store_bodies_written(struct job_store *s, struct store_request *q)
+void job_store_bodies_written(struct job_store *s, struct store_bodies *bodies, int status)
 {
     struct job_bodies *b = s->bodies;
-    const bool refused = q->replayed || q->status == -ESTALE || q->status == -ENOENT;
+    const bool refused = bodies->are_refused || status == -ESTALE || status == -ENOENT;
 
-    LIST_EACH_SAFE (pos, &q->bodies) {
+    LIST_EACH_SAFE (pos, &bodies->list) {
         struct entry *x = LIST_ITEM(pos, struct entry, link);
         if (x->dropped) {
             entry_free(b, x);
-        } else if (refused || (q->status != 0 && x->key.kind == JOB_BODY_PAYLOAD)) {
+        } else if (refused || (status != 0 && x->key.kind == JOB_BODY_PAYLOAD)) {
             (void)forget(b, x->key);
             entry_free(b, x);
-        } else if (q->status != 0) {
+        } else if (status != 0) {
             to_staged(s, x, AGAIN_MS);
         } else {
             to_cached(b, x);
-            if (x->report && q->alone_us == 0 && b->on_kept != NULL) {
+            if (x->report && bodies->alone_us == 0 && b->on_kept != NULL) {
                 b->on_kept(b->kept_arg, x->key);
             }
         }
@@ -260,30 +247,26 @@ void job_store_bodies_written(struct job_store *s, struct store_request *q)
 
 /* ---- without a record: outputs of other nodes' runs that their owners have not taken yet ---- */
 
-static void count_failure(struct job_store *s, struct store_request *q)
-{
-    s->counters.lazy_failed += q->status != 0 ? 1 : 0;
-}
-
 void job_store_flush_bodies(struct job_store *s, uint64_t until_ms)
 {
-    struct store_request *q = NULL;
+    struct store_bodies *due = NULL;
 
     LIST_EACH_SAFE (pos, &s->bodies->staged) {
         struct entry *x = LIST_ITEM(pos, struct entry, link);
         if (x->due_ms > until_ms) {
             continue;
         }
-        q = q != NULL ? q
-                      : job_store_request_new(NULL, job_store_write_bodies, count_failure, NULL);
-        if (q == NULL) {
-            return;
+        if (due == NULL) {
+            due = STORE_OP(store_bodies, .alone_us = sys_wall_us());
+            list_init(&due->list);
         }
-        to_writing(q, x);
+        to_writing(due, x);
     }
-    if (q != NULL) {
-        q->alone_us = sys_wall_us();
-        job_store_send(s, &s->lanes[STORE_WRITER], q);
+    if (due != NULL) {
+        struct store_request *q =
+            job_store_request_new(NULL, job_store_write_bodies, due, job_store_free_op, NULL, NULL);
+        q->bodies = due;
+        (void)job_store_send(s, STORE_WRITER, q);
     }
 }
 
@@ -298,19 +281,16 @@ void job_store_bodies_due(struct loop_timer *t)
     }
 }
 
-static int drop_work(struct job_db *db, struct store_request *q)
+static int drop_body(struct job_db *db, void *key)
 {
-    return job_db_body_drop_alone(db, &q->body_key);
+    return job_db_body_drop_alone(db, key);
 }
 
 void job_store_drop_body(struct job_store *s, struct job_body_key key)
 {
-    struct store_request *q =
-        forget(s->bodies, key) ? job_store_request_new(NULL, drop_work, count_failure, NULL) : NULL;
-
-    if (q != NULL) { /* if memory ran out, the row stays until retention deletes it */
-        q->body_key = key;
-        job_store_send(s, &s->lanes[STORE_WRITER], q);
+    if (forget(s->bodies, key)) {
+        (void)job_store_write(s, NULL, drop_body, mem_dup(&key, sizeof key), job_store_free_op,
+                              NULL, NULL);
     }
 }
 
@@ -319,11 +299,8 @@ void job_store_drop_body(struct job_store *s, struct job_body_key key)
 int job_store_bodies_open(const char *dir, struct job_bodies **ret, struct err *e)
 {
     struct job_bodies *b = mem_zalloc(sizeof *b);
-
-    if (b == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the store of runs");
-    }
     const int r = job_db_open(dir, false, 0, &b->db, e);
+
     if (r != 0) {
         mem_free(b);
         return r;

@@ -12,6 +12,12 @@
 enum { CHECK_STEPS = 1000, READER_STEPS = 30 * CHECK_STEPS };
 
 struct store_search {
+    struct job_store *store;
+    struct scope *scope;
+    job_store_found_fn *fn;
+    void *arg;
+    unsigned requests; /* two while it moves to the searcher */
+    struct run *runs;
     struct run_filter filter;
     struct job_store_found found;
     const struct store_lane *searcher; /* NULL while the search is on the reader's thread */
@@ -35,14 +41,14 @@ static int should_interrupt_search(void *arg)
     return x->was_interrupted;
 }
 
-static int find_work(struct job_db *db, struct store_request *q)
+static int find_runs(struct job_db *db, void *op)
 {
-    struct store_search *x = q->search;
+    struct store_search *x = op;
 
     if (should_interrupt_search(x)) {
         return -ECANCELED;
     }
-    x->found.runs = q->runs;
+    x->found.runs = x->runs;
     sqlite3_progress_handler(db->sql.c, CHECK_STEPS, should_interrupt_search, x);
     const int r = job_db_find(db, &x->filter, x->has_members ? &x->members : NULL, &x->found);
     sqlite3_progress_handler(db->sql.c, 0, NULL, NULL);
@@ -56,41 +62,41 @@ static void abandon_search(void *arg)
     atomic_store(&x->is_abandoned, true);
 }
 
-/* Moves the search of q into a new request for the searcher. */
-static int send_to_searcher(struct job_store *s, struct store_request *q)
+static void free_search(void *op)
 {
-    struct store_request *again = job_store_request_new(q->scope, q->work, q->done, q->arg);
-    struct store_search *x = q->search;
+    struct store_search *x = op;
 
-    if (again == NULL) {
-        return -ENOMEM;
+    if (--x->requests == 0) {
+        mem_free(x->runs);
+        mem_free(x);
     }
-    again->fn = q->fn;
-    again->search = x;
-    again->runs = q->runs;
-    q->search = NULL;
-    q->runs = NULL;
-    x->searcher = &s->lanes[STORE_SEARCHER];
-    if (q->scope != NULL) {
-        scope_hook_add(q->scope, &x->abandon, abandon_search, x);
-    }
-    job_store_send(s, &s->lanes[STORE_SEARCHER], again);
-    return 0;
 }
 
-static void find_done(struct job_store *s, struct store_request *q)
+static void report_found(void *op, int status);
+
+static int send_search(struct store_search *x, enum store_lane_id lane)
+{
+    x->requests++;
+    return job_store_send(
+        x->store, lane,
+        job_store_request_new(x->scope, find_runs, x, free_search, report_found, x));
+}
+
+static void report_found(void *op, int status)
 {
     struct job_store_found none = { .n = 0 };
-    struct store_search *x = q->search;
+    struct store_search *x = op;
 
     scope_hook_remove(&x->abandon);
-    if (x->searcher == NULL && x->was_interrupted) {
-        q->status = send_to_searcher(s, q);
-        if (q->status == 0) {
-            return;
-        }
+    if (x->searcher != NULL || !x->was_interrupted) {
+        x->fn(x->arg, status, status == 0 ? &x->found : &none);
+        return;
     }
-    q->fn.found(q->arg, q->status, q->status == 0 ? &x->found : &none);
+    x->searcher = &x->store->lanes[STORE_SEARCHER];
+    if (x->scope != NULL) {
+        scope_hook_add(x->scope, &x->abandon, abandon_search, x);
+    }
+    (void)send_search(x, STORE_SEARCHER);
 }
 
 int job_store_find(struct job_store *s, struct scope *scope, const struct run_filter *f,
@@ -98,25 +104,14 @@ int job_store_find(struct job_store *s, struct scope *scope, const struct run_fi
 {
     REQUIRE(f->limit >= 1 && f->limit <= JOB_STORE_LIST_MAX);
     const size_t others = members != NULL ? members->others_len : 0;
-    struct store_search *x = mem_zalloc(sizeof *x + others * sizeof x->others[0]);
-    struct run *runs = x != NULL ? mem_calloc(f->limit, sizeof *runs) : NULL;
-    struct store_request *q =
-        runs != NULL ? job_store_request_new(scope, find_work, find_done, arg) : NULL;
+    struct store_search *x = mem_alloc(sizeof *x + others * sizeof x->others[0]);
 
-    if (q == NULL) {
-        mem_free(x);
-        mem_free(runs);
-        return -ENOMEM;
-    }
-    x->filter = *f;
+    *x = (struct store_search){ .store = s, .scope = scope, .fn = fn, .arg = arg, .filter = *f };
+    x->runs = mem_calloc(f->limit, sizeof *x->runs);
     if (members != NULL) {
         memcpy(x->others, members->others, others * sizeof x->others[0]);
         x->members = (struct job_store_members){ members->self, x->others, others };
         x->has_members = true;
     }
-    q->search = x;
-    q->runs = runs;
-    q->fn.found = fn;
-    job_store_send(s, &s->lanes[STORE_READER], q);
-    return 0;
+    return send_search(x, STORE_READER);
 }

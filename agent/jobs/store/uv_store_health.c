@@ -13,7 +13,7 @@ enum { GAP_MAX_MS = 1000 };
 /* Soon after the start all pages are checked, unless reads would wait long behind that. */
 enum { SCAN_AFTER_MS = 2000, SCAN_BYTES_MAX = 64 * 1024 * 1024 };
 
-static int scan_pages(struct job_db *db, struct store_request *q)
+static int scan_pages(struct job_db *db, void *op)
 {
     int64_t pages = 0;
     int64_t is_whole = 1;
@@ -26,7 +26,7 @@ static int scan_pages(struct job_db *db, struct store_request *q)
     return sys_sqlite_error(db->sql.c, "agent.db", is_whole != 0 ? rc : SQLITE_CORRUPT, NULL);
 }
 
-static void finish_scan(struct job_store *s, struct store_request *q)
+static void finish_scan(void *arg, int status)
 {
     /* sys_sqlite_error() has reported any damage to the watch. */
 }
@@ -36,17 +36,13 @@ static void scan_if_due(struct job_store *s, uint64_t now_ms)
     struct store_health *h = &s->health;
 
     h->scan_ms = h->scan_ms != 0 ? h->scan_ms : now_ms + SCAN_AFTER_MS;
-    if (now_ms < h->scan_ms) {
-        return;
-    }
-    struct store_request *q = job_store_request_new(NULL, scan_pages, finish_scan, NULL);
-    if (q != NULL) {
+    if (now_ms >= h->scan_ms) {
         h->scan_ms = UINT64_MAX;
-        job_store_send(s, &s->lanes[STORE_READER], q);
+        (void)job_store_read(s, NULL, scan_pages, NULL, NULL, finish_scan, NULL);
     }
 }
 
-static int write_probe(struct job_db *db, struct store_request *q)
+static int write_probe(struct job_db *db, void *op)
 {
     char sql[32];
 
@@ -54,15 +50,15 @@ static int write_probe(struct job_db *db, struct store_request *q)
     return sys_sqlite_exec(&db->sql, sql);
 }
 
-static void finish_probe(struct job_store *s, struct store_request *q)
+static void finish_probe(void *health, int status)
 {
-    struct store_health *h = &s->health;
+    struct store_health *h = health;
 
     h->is_probing = h->is_suspect = false;
-    if (q->status == 0 && h->failure.code != -EBADMSG) {
+    if (status == 0 && h->failure.code != -EBADMSG) {
         h->failure.code = 0;
-    } else if (h->failure.code == 0 && q->status != -ENOBUFS && q->status != -ECANCELED) {
-        (void)err_set(&h->failure, q->status, "cannot write %s", h->path);
+    } else if (h->failure.code == 0 && status != -ENOBUFS && status != -ECANCELED) {
+        (void)err_set(&h->failure, status, "cannot write %s", h->path);
     }
 }
 
@@ -75,12 +71,9 @@ static void probe_if_due(struct job_store *s, uint64_t now_ms)
         now_ms - h->probed_ms < (is_in_doubt ? JOB_STORE_REPROBE_MS : JOB_STORE_PROBE_MS)) {
         return;
     }
-    struct store_request *q = job_store_request_new(NULL, write_probe, finish_probe, NULL);
-    if (q != NULL) {
-        h->is_probing = true;
-        h->probed_ms = now_ms;
-        job_store_send(s, &s->lanes[STORE_WRITER], q);
-    }
+    h->is_probing = true;
+    h->probed_ms = now_ms;
+    (void)job_store_write(s, NULL, write_probe, NULL, NULL, finish_probe, h);
 }
 
 void job_store_note_write(struct job_store *s, int status)

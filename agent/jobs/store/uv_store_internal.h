@@ -1,8 +1,9 @@
 /*
  * uv_store_internal - the store's threads and requests.
  *
- *   uv_store.c      threads, group commit, opening and closing
- *   uv_store_ops.c  two functions for each operation: one runs on a store thread, one on the loop
+ * An operation has a struct of its own, with its arguments and results. It passes that to
+ * job_store_read() or job_store_write(), with a function that works on it on a store thread.
+ * uv_store.c has the threads and the group commit, and knows no operation but the lazy write.
  */
 #ifndef AGENT_JOBS_STORE_UV_STORE_INTERNAL_H
 #define AGENT_JOBS_STORE_UV_STORE_INTERNAL_H
@@ -11,15 +12,18 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 #include <uv.h>
 
 #include "agent/jobs/store/sys_db_internal.h"
 #include "agent/jobs/uv_store.h"
 #include "agent/jobs/uv_store_claims.h"
 #include "common/buf.h"
+#include "common/insist.h"
 #include "common/list.h"
 #include "common/loop/loop.h"
 #include "common/map.h"
+#include "common/mem.h"
 
 enum {
     STORE_LAZY_MS = 50, /* the longest that a write without a callback is held back */
@@ -42,107 +46,67 @@ enum {
     STORE_PAUSE_MS = 250, /* the longest that the searcher waits for a checkpoint */
 };
 
-/* The arguments and results that only job_store_retain() has. */
-struct store_retention {
-    int dirfd;
-    uint64_t min_free_bytes;
-    uint64_t excess_bytes, replica_room_bytes, dropped_keys;
-    struct job_store_overflows overflows;
-    size_t reads_len;
-    struct ulid reads[]; /* of job_store_note_read() */
-};
+/* The searcher is a second reader, for the searches that take long (uv_store_find.c). */
+enum store_lane_id { STORE_READER, STORE_WRITER, STORE_SEARCHER };
 
-struct store_request;
-/* Runs on a store thread and fills in q's results. Returns 0 or -Exxx. May be called more than once
- * for the same request. */
-typedef int store_work_fn(struct job_db *db, struct store_request *q);
-/* Runs on the loop and calls the caller's callback. q is freed afterwards. */
-typedef void store_done_fn(struct job_store *s, struct store_request *q);
+/* Runs on a store thread, and puts its results into `op`. Returns 0 or -Exxx. A write may be called
+ * more than once. */
+typedef int store_work_fn(struct job_db *db, void *op);
+typedef void store_free_fn(void *op);
+
+/* Allocates an operation's struct, which job_store_free_op() frees. */
+#define STORE_OP(type, ...) \
+    ((struct type *)mem_dup(&(struct type){ __VA_ARGS__ }, sizeof(struct type)))
+
+/* Payloads, outputs and samples to write. The loop owns them, and the thread only reads them. */
+struct store_bodies {
+    struct list list;
+    int64_t alone_us; /* if not 0: they are written without a record, at this time */
+    bool are_refused; /* the request has succeeded without them */
+};
 
 struct store_request {
     struct list link;
     struct scope *scope; /* NULL: none */
     store_work_fn *work;
-    store_done_fn *done;
+    void *op;
+    store_free_fn *free_op;
+    job_store_done_fn *done;
+    void *arg;
+    struct store_bodies *bodies; /* in `op`; NULL: none */
     bool takes_work; /* the request adds new work, so it is refused while the disk is too full */
     /* How long after the previous transaction this request may wait for others to join it. */
     uint32_t wait_limit_us;
     int status;
-    void *arg;
-    union {
-        job_store_done_fn *done;
-        job_store_accept_fn *accept;
-        job_store_run_fn *run;
-        job_store_runs_fn *runs;
-        job_store_found_fn *found;
-        job_store_job_fn *job;
-        job_store_jobs_fn *jobs;
-        job_store_revision_fn *revision;
-        job_store_images_fn *images;
-        job_store_gone_fn *gone;
-        job_store_stats_fn *stats;
-        job_store_whole_fn *whole;
-        job_store_known_fn *known;
-        job_store_claim_fn *claim;
-        job_store_keys_fn *keys;
-        job_store_batched_fn *batched;
-        job_store_starts_fn *starts;
-    } fn;
-    job_store_runs_fn *each;
-    /* The request's arguments. */
-    struct ulid id;
-    struct buf text;                  /* a document */
-    struct job_db_version version;    /* for job_store_take_job() */
-    char name[JOB_STORE_KEY_MAX + 1]; /* a job name or an idempotency key */
-    uint32_t name_n;
-    uint32_t revision;
-    struct store_search *search;
-    int64_t now_us;
-    struct job_retention keep;
-    uint64_t bytes;
-    size_t limit;
-    bool has_former;
-    uint32_t owner;
-    struct job_claim claim;
-    struct job_replica *copies; /* owned by the caller */
-    union {
-        struct job_placements *page;
-        const struct run *runs;
-        struct job_disk *disks;
-        struct job_replica_hashes *hashes;
-        struct job_replica_check *check;
-        struct job_evictions *evictions;
-        struct job_owed *owed;
-    } replicas; /* owned by the caller */
-    enum job_outbox_level level;
-    enum job_outbox_change change;
-    struct run_outbox_entry *entries;
-    size_t entries_n;
-    /* payloads, outputs and samples to write; the loop owns them, and the thread only reads them */
-    struct list bodies;
-    int64_t alone_us; /* if not 0: the bodies are written without a record, at this time */
-    struct job_body_key body_key;
-    /* The request's results. Some also carry arguments. */
-    /* For job_store_accept_run(): the new run, then the earlier run with the same idempotency key.
-     * For job_store_put_run(): the run, then the record of its former attempt. */
-    struct run *runs;
-    struct job *job;
-    struct body payload;
-    struct job_starts starts;
-    struct job **jobs;
-    size_t jobs_n;
-    size_t n;
-    bool more;
-    bool created;
-    bool changed;
-    bool replayed;
-    bool own; /* the run is this node's own, not a replica */
-    struct job_store_gone *gone;
-    struct job_store_batched *batched;
-    struct job_store_job_stats *job_stats;
-    struct job_store_stats stats;
-    struct store_retention *retention;
 };
+
+/* The write of a run's record. */
+struct store_put {
+    struct run run;
+    struct run *former; /* the record of its former attempt; NULL: none */
+    struct buf spec;    /* its new document, if any */
+    struct store_bodies bodies;
+};
+
+/* A copy of a job's name or of an idempotency key. */
+struct store_name {
+    size_t len;
+    char text[JOB_STORE_KEY_MAX];
+};
+
+static inline struct store_name store_name_of(struct str s)
+{
+    struct store_name name = { .len = s.n };
+
+    REQUIRE(s.n <= sizeof name.text);
+    memcpy(name.text, s.n != 0 ? s.p : "", s.n);
+    return name;
+}
+
+static inline struct str store_name_str(const struct store_name *name)
+{
+    return (struct str){ name->text, name->len };
+}
 
 struct store_lane {
     struct job_store *store;
@@ -164,9 +128,6 @@ struct store_lane {
     bool ended;
     struct job_store_counters counters;
 };
-
-/* The searcher is a second reader, for the searches that take long (uv_store_find.c). */
-enum { STORE_READER, STORE_WRITER, STORE_SEARCHER };
 
 /* The state of uv_store_health.c. */
 struct store_health {
@@ -211,13 +172,20 @@ struct job_store {
     void *closed_arg;
 };
 
-/* Allocates a request. Returns NULL if memory runs out. */
-struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work,
-                                            store_done_fn *done, void *arg);
-/* Queues the request for the thread of the lane l. Ownership of q passes
- * to the store. */
-void job_store_send(struct job_store *s, struct store_lane *l, struct store_request *q);
-/* Holds the write of the record q->runs[0] back for up to STORE_LAZY_MS, so that a later write of
+/* Has work(op) called on the reader's or the writer's thread, and then done(arg) and free_op(op) on
+ * the loop. Without `done`, a failure is counted. Without `free_op`, the caller owns `op`. They
+ * return 0: failures go to `done`. */
+int job_store_read(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
+                   store_free_fn *free_op, job_store_done_fn *done, void *arg);
+int job_store_write(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
+                    store_free_fn *free_op, job_store_done_fn *done, void *arg);
+void job_store_free_op(void *op); /* for a struct that owns no further memory */
+/* The same in two steps, for a caller that sets further members of the request. */
+struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work, void *op,
+                                            store_free_fn *free_op, job_store_done_fn *done,
+                                            void *arg);
+int job_store_send(struct job_store *s, enum store_lane_id lane, struct store_request *q);
+/* Holds a request with a struct store_put back for up to STORE_LAZY_MS, so that a later write of
  * the same run can replace it. No other write of that run may be held back. */
 void job_store_send_lazily(struct job_store *s, struct store_request *q);
 /* If a write of this run's record is held back, sends it to the writer now. Call it before a
@@ -236,19 +204,16 @@ void job_store_note_write(struct job_store *s, int status);
 int job_store_bodies_open(const char *dir, struct job_bodies **ret, struct err *e);
 void job_store_bodies_close(struct job_bodies *b); /* also drops the store's reference */
 bool job_store_has_staged(const struct job_store *s, const struct ulid *id);
-/* Moves the unwritten payloads, outputs and samples of the run q->runs[0] into q. Then
- * job_store_write_bodies() writes them on the store's thread, and job_store_bodies_written() takes
- * them back on the loop. */
-void job_store_take_staged(struct job_store *s, struct store_request *q);
-int job_store_write_bodies(struct job_db *db, struct store_request *q);
-void job_store_bodies_written(struct job_store *s, struct store_request *q);
+/* Moves the run's unwritten payloads, outputs and samples into *ret. Then job_store_write_bodies()
+ * writes them on the store's thread, and job_store_bodies_written() takes them back on the loop. */
+void job_store_take_staged(struct job_store *s, const struct ulid *id, struct store_bodies *ret);
+int job_store_write_bodies(struct job_db *db, void *bodies);
+void job_store_bodies_written(struct job_store *s, struct store_bodies *bodies, int status);
 /* Writes the payloads, outputs and samples whose wait for their run's record ends by until_ms,
  * without that record. */
 void job_store_flush_bodies(struct job_store *s, uint64_t until_ms);
 void job_store_bodies_due(struct loop_timer *t);
 /* Removes a run's bodies from memory, because its rows are deleted. */
 void job_store_forget_bodies(struct job_store *s, struct ulid id, uint32_t attempts);
-/* Does that for each run in q->gone, unless the request has failed. Returns the number of runs. */
-size_t job_store_forget_deleted_runs(struct job_store *s, const struct store_request *q);
 
 #endif

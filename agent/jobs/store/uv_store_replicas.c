@@ -1,53 +1,107 @@
-/* The store's operations of uv_store_replicas.h. */
+/* The store's operations for replication. Most work on a struct that the caller owns. */
 #include "agent/jobs/uv_store_replicas.h"
-
-#include <errno.h>
 
 #include "agent/jobs/store/uv_store_internal.h"
 #include "common/mem.h"
 
-static void done(struct job_store *s, struct store_request *q)
-{
-    q->fn.done(q->arg, q->status);
-}
+/* --- incoming records --- */
 
-/* Allocates a request for `len` items. Returns NULL if memory runs out. */
-static struct store_request *request(struct scope *scope, store_work_fn *work, size_t len,
-                                     job_store_done_fn *fn, void *arg)
-{
-    struct store_request *q = job_store_request_new(scope, work, done, arg);
+struct replicating {
+    struct job_store *store;
+    job_store_done_fn *fn;
+    void *arg;
+    struct job_replica *v;
+    size_t len;
+};
 
-    if (q != NULL) {
-        q->limit = len;
-        q->fn.done = fn;
+static int replicate(struct job_db *db, void *op)
+{
+    const struct replicating *x = op;
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < x->len; i++) {
+        r = job_db_replicate(db, &x->v[i]);
     }
-    return q;
+    return r;
 }
 
-static int placements_work(struct job_db *db, struct store_request *q)
+static void report_replicated(void *op, int status)
 {
-    return job_db_placements(db, q->replicas.page);
+    const struct replicating *x = op;
+
+    for (size_t i = 0; status == 0 && i < x->len; i++) {
+        if (x->v[i].said == JOB_REPLICA_DEMOTED) {
+            job_store_forget_bodies(x->store, x->v[i].run.id, x->v[i].stands.attempt);
+        }
+    }
+    x->fn(x->arg, status);
+}
+
+int job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
+                        job_store_done_fn *fn, void *arg)
+{
+    struct replicating *x = STORE_OP(replicating, s, fn, arg, v, n);
+    struct store_request *q =
+        job_store_request_new(scope, replicate, x, job_store_free_op, report_replicated, x);
+
+    q->takes_work = true;
+    for (size_t i = 0; i < n; i++) {
+        job_store_lazy_first(s, &v[i].run.id);
+    }
+    return job_store_send(s, STORE_WRITER, q);
+}
+
+static int list_hashes(struct job_db *db, void *page)
+{
+    return job_db_list_replica_hashes(db, page);
+}
+
+int job_store_list_replica_hashes(struct job_store *s, struct scope *scope,
+                                  struct job_replica_hashes *page, job_store_done_fn *fn, void *arg)
+{
+    return job_store_read(s, scope, list_hashes, page, NULL, fn, arg);
+}
+
+static int check_replicas(struct job_db *db, void *check)
+{
+    return job_db_check_replicas(db, check);
+}
+
+/* The writer does this reading, so that an adoption that waits for the disk is not overlooked. */
+int job_store_check_replicas(struct job_store *s, struct scope *scope,
+                             struct job_replica_check *check, job_store_done_fn *fn, void *arg)
+{
+    for (size_t i = 0; i < check->len; i++) {
+        job_store_lazy_first(s, &check->hashes[i].id);
+    }
+    return job_store_write(s, scope, check_replicas, check, NULL, fn, arg);
+}
+
+/* --- which nodes keep an ended run --- */
+
+static int list_placements(struct job_db *db, void *page)
+{
+    return job_db_placements(db, page);
 }
 
 int job_store_placements(struct job_store *s, struct scope *scope, struct job_placements *page,
                          job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = request(scope, placements_work, 0, fn, arg);
-
-    if (q == NULL) {
-        return -ENOMEM;
-    }
-    q->replicas.page = page;
-    job_store_send(s, &s->lanes[STORE_READER], q);
-    return 0;
+    return job_store_read(s, scope, list_placements, page, NULL, fn, arg);
 }
 
-static int replica_nodes_work(struct job_db *db, struct store_request *q)
+struct run_list {
+    const struct run *v;
+    size_t len;
+};
+
+static int set_replica_nodes(struct job_db *db, void *op)
 {
+    const struct run_list *runs = op;
     int r = 0;
 
-    for (size_t i = 0; r == 0 && i < q->limit; i++) {
-        r = job_db_set_replica_nodes(db, &q->replicas.runs[i]);
+    for (size_t i = 0; r == 0 && i < runs->len; i++) {
+        r = job_db_set_replica_nodes(db, &runs->v[i]);
     }
     return r;
 }
@@ -55,41 +109,41 @@ static int replica_nodes_work(struct job_db *db, struct store_request *q)
 int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
                                 size_t len, job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = request(scope, replica_nodes_work, len, fn, arg);
-
-    if (q == NULL) {
-        return -ENOMEM;
-    }
-    q->replicas.runs = runs;
-    job_store_send(s, &s->lanes[STORE_WRITER], q);
-    return 0;
+    return job_store_write(s, scope, set_replica_nodes, STORE_OP(run_list, runs, len),
+                           job_store_free_op, fn, arg);
 }
 
-static int files_sent_work(struct job_db *db, struct store_request *q)
+struct run_at_node {
+    struct ulid id;
+    uint32_t node;
+};
+
+static int note_files_sent(struct job_db *db, void *op)
 {
-    return job_db_note_files_sent(db, &q->id, q->owner);
+    const struct run_at_node *x = op;
+
+    return job_db_note_files_sent(db, &x->id, x->node);
 }
 
 int job_store_note_files_sent(struct job_store *s, struct scope *scope, struct ulid id,
                               uint32_t node, job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = request(scope, files_sent_work, 0, fn, arg);
-
-    if (q == NULL) {
-        return -ENOMEM;
-    }
-    q->id = id;
-    q->owner = node;
-    job_store_send(s, &s->lanes[STORE_WRITER], q);
-    return 0;
+    return job_store_write(s, scope, note_files_sent, STORE_OP(run_at_node, id, node),
+                           job_store_free_op, fn, arg);
 }
 
-static int disks_work(struct job_db *db, struct store_request *q)
+struct disk_list {
+    struct job_disk *v;
+    size_t len;
+};
+
+static int note_disks(struct job_db *db, void *op)
 {
+    const struct disk_list *disks = op;
     int r = 0;
 
-    for (size_t i = 0; r == 0 && i < q->limit; i++) {
-        r = job_db_note_disk(db, &q->replicas.disks[i]);
+    for (size_t i = 0; r == 0 && i < disks->len; i++) {
+        r = job_db_note_disk(db, &disks->v[i]);
     }
     return r;
 }
@@ -97,195 +151,79 @@ static int disks_work(struct job_db *db, struct store_request *q)
 int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
                          size_t len, job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = request(scope, disks_work, len, fn, arg);
-
-    if (q == NULL) {
-        return -ENOMEM;
-    }
-    q->replicas.disks = disks;
-    job_store_send(s, &s->lanes[STORE_WRITER], q);
-    return 0;
+    return job_store_write(s, scope, note_disks, STORE_OP(disk_list, disks, len), job_store_free_op,
+                           fn, arg);
 }
 
-static int forget_work(struct job_db *db, struct store_request *q)
+static int forget_replica_node(struct job_db *db, void *node)
 {
-    return job_db_forget_replica_node(db, q->owner);
+    return job_db_forget_replica_node(db, *(const uint32_t *)node);
 }
 
 int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
                                   job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = request(scope, forget_work, 0, fn, arg);
-
-    if (q == NULL) {
-        return -ENOMEM;
-    }
-    q->owner = node;
-    job_store_send(s, &s->lanes[STORE_WRITER], q);
-    return 0;
+    return job_store_write(s, scope, forget_replica_node, mem_dup(&node, sizeof node),
+                           job_store_free_op, fn, arg);
 }
 
-static int owe_work(struct job_db *db, struct store_request *q)
-{
-    return job_db_owe_record(db, &q->id, q->owner);
-}
+/* --- owed records --- */
 
-static void count_failure(struct job_store *s, struct store_request *q)
+static int owe_record(struct job_db *db, void *op)
 {
-    s->counters.lazy_failed += q->status != 0 ? 1 : 0;
+    const struct run_at_node *x = op;
+
+    return job_db_owe_record(db, &x->id, x->node);
 }
 
 void job_store_owe_record(struct job_store *s, struct ulid id, uint32_t node)
 {
-    struct store_request *q = job_store_request_new(NULL, owe_work, count_failure, NULL);
-
-    q->id = id;
-    q->owner = node;
-    job_store_send(s, &s->lanes[STORE_WRITER], q);
+    (void)job_store_write(s, NULL, owe_record, STORE_OP(run_at_node, id, node), job_store_free_op,
+                          NULL, NULL);
 }
 
-static int list_owed_work(struct job_db *db, struct store_request *q)
+static int clear_owed(struct job_db *db, void *page)
 {
-    return job_db_list_owed(db, q->replicas.owed);
-}
-
-int job_store_list_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
-                        job_store_done_fn *fn, void *arg)
-{
-    struct store_request *q = job_store_request_new(scope, list_owed_work, done, arg);
-
-    q->replicas.owed = page;
-    q->fn.done = fn;
-    job_store_send(s, &s->lanes[STORE_READER], q);
-    return 0;
-}
-
-static int clear_owed_work(struct job_db *db, struct store_request *q)
-{
-    return job_db_clear_owed(db, q->replicas.owed);
+    return job_db_clear_owed(db, page);
 }
 
 int job_store_clear_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
                          job_store_done_fn *fn, void *arg)
 {
-    struct store_request *q = job_store_request_new(scope, clear_owed_work, done, arg);
-
-    q->replicas.owed = page;
-    q->fn.done = fn;
-    job_store_send(s, &s->lanes[STORE_WRITER], q);
-    return 0;
+    return job_store_write(s, scope, clear_owed, page, NULL, fn, arg);
 }
 
-static int send_evictions(struct job_store *s, int lane, struct store_request *q,
-                          struct job_evictions *page)
-{
-    if (q == NULL) {
-        return -ENOMEM;
-    }
-    q->replicas.evictions = page;
-    job_store_send(s, &s->lanes[lane], q);
-    return 0;
-}
+/* --- evictions --- */
 
-static int list_evictions_work(struct job_db *db, struct store_request *q)
+static int list_evictions(struct job_db *db, void *page)
 {
-    return job_db_list_evictions(db, q->replicas.evictions);
+    return job_db_list_evictions(db, page);
 }
 
 int job_store_list_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
                              job_store_done_fn *fn, void *arg)
 {
-    return send_evictions(s, STORE_READER, request(scope, list_evictions_work, 0, fn, arg), page);
+    return job_store_read(s, scope, list_evictions, page, NULL, fn, arg);
 }
 
-static int count_evictions_work(struct job_db *db, struct store_request *q)
+static int count_evictions(struct job_db *db, void *page)
 {
-    return job_db_count_evicted_replicas(db, q->replicas.evictions);
+    return job_db_count_evicted_replicas(db, page);
 }
 
 int job_store_count_evicted_replicas(struct job_store *s, struct scope *scope,
                                      struct job_evictions *page, job_store_done_fn *fn, void *arg)
 {
-    return send_evictions(s, STORE_READER, request(scope, count_evictions_work, 0, fn, arg), page);
+    return job_store_read(s, scope, count_evictions, page, NULL, fn, arg);
 }
 
-static int forget_evictions_work(struct job_db *db, struct store_request *q)
+static int forget_evictions(struct job_db *db, void *page)
 {
-    return job_db_forget_evictions(db, q->replicas.evictions);
+    return job_db_forget_evictions(db, page);
 }
 
 int job_store_forget_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
                                job_store_done_fn *fn, void *arg)
 {
-    return send_evictions(s, STORE_WRITER, request(scope, forget_evictions_work, 0, fn, arg), page);
-}
-
-static int apply_evictions_work(struct job_db *db, struct store_request *q)
-{
-    return job_db_apply_evictions(db, q->replicas.evictions, q->now_us, q->gone, &q->n);
-}
-
-static void report_evicted_replicas(struct job_store *s, struct store_request *q)
-{
-    const size_t len = job_store_forget_deleted_runs(s, q);
-
-    q->fn.gone(q->arg, q->status, q->gone, len, false);
-}
-
-int job_store_apply_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
-                              int64_t now_us, job_store_gone_fn *fn, void *arg)
-{
-    struct job_store_gone *gone = mem_calloc(JOB_EVICTIONS_MAX, sizeof *gone);
-    struct store_request *q = gone != NULL ? job_store_request_new(scope, apply_evictions_work,
-                                                                   report_evicted_replicas, arg)
-                                           : NULL;
-
-    if (q == NULL) {
-        mem_free(gone);
-        return -ENOMEM;
-    }
-    q->gone = gone;
-    q->now_us = now_us;
-    q->fn.gone = fn;
-    return send_evictions(s, STORE_WRITER, q, page);
-}
-
-static int list_hashes_work(struct job_db *db, struct store_request *q)
-{
-    return job_db_list_replica_hashes(db, q->replicas.hashes);
-}
-
-int job_store_list_replica_hashes(struct job_store *s, struct scope *scope,
-                                  struct job_replica_hashes *page, job_store_done_fn *fn, void *arg)
-{
-    struct store_request *q = request(scope, list_hashes_work, 0, fn, arg);
-
-    if (q == NULL) {
-        return -ENOMEM;
-    }
-    q->replicas.hashes = page;
-    job_store_send(s, &s->lanes[STORE_READER], q);
-    return 0;
-}
-
-static int check_replicas_work(struct job_db *db, struct store_request *q)
-{
-    return job_db_check_replicas(db, q->replicas.check);
-}
-
-/* The writer does this reading, so that an adoption that waits for the disk is not overlooked. */
-int job_store_check_replicas(struct job_store *s, struct scope *scope,
-                             struct job_replica_check *check, job_store_done_fn *fn, void *arg)
-{
-    struct store_request *q = request(scope, check_replicas_work, 0, fn, arg);
-
-    if (q == NULL) {
-        return -ENOMEM;
-    }
-    q->replicas.check = check;
-    for (size_t i = 0; i < check->len; i++) {
-        job_store_lazy_first(s, &check->hashes[i].id);
-    }
-    job_store_send(s, &s->lanes[STORE_WRITER], q);
-    return 0;
+    return job_store_write(s, scope, forget_evictions, page, NULL, fn, arg);
 }

@@ -1,10 +1,4 @@
-/*
- * Sends a member the records that this node owes it (struct job_owed), a page at a time:
- *
- *   list the runs ─> read and send each record ─> all are confirmed ─> clear them in the store
- */
-#include <errno.h>
-
+/* Sends a member the records that this node owes it (struct job_owed), a page at a time. */
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
@@ -13,48 +7,41 @@ enum { POLL_MS = 20, WAIT_LIMIT_MS = 10 * 1000 };
 
 struct sending {
     struct node *node;
-    size_t reads; /* records that are being read */
+    struct ulid after; /* the cursor in the store */
     uint64_t deadline_ms;
     struct scope_timer poll;
-    struct job_owed page;
+    struct job_owed sent;
 };
 
-static void finish_sending(struct sending *x)
-{
-    runs_get_contact(x->node, x->page.node)->is_sent_owed_records = false;
-    (void)scope_end(scope_of(x));
-}
+static job_store_runs_fn on_page_read;
 
-static void on_page_listed(void *arg, int status);
-
-static void list_next_page(void *arg, int status)
+static void read_next_page(void *arg, int status)
 {
     struct sending *x = arg;
 
-    base_asked(job_store_list_owed(x->node->store, scope_of(x), &x->page, on_page_listed, x));
+    base_asked(
+        job_store_list_owed(x->node->store, scope_of(x), x->sent.node, x->after, on_page_read, x));
 }
 
-/* A run that is not confirmed in time stays in the store, for the replica loop's next walk. */
+/* A page that is not confirmed in time stays in the store, for the replica loop's next walk. */
 static void poll_confirmations(void *arg)
 {
     struct sending *x = arg;
-    struct job_owed *page = &x->page;
-    const bool is_late = loop_now_ms(x->node->loop) >= x->deadline_ms;
-    struct job_owed confirmed = { .node = page->node, .after = page->after };
+    bool is_confirmed = true;
 
-    for (size_t i = 0; i < page->len; i++) {
-        if (runs_replication_is_confirmed(x->node, page->v[i], page->node)) {
-            confirmed.v[confirmed.len++] = page->v[i];
-        } else if (!is_late) {
-            return;
-        }
+    for (size_t i = 0; i < x->sent.len && is_confirmed; i++) {
+        is_confirmed = runs_replication_is_confirmed(x->node, x->sent.v[i], x->sent.node);
     }
-    *page = confirmed;
-    scope_timer_stop(&x->poll);
-    base_asked(job_store_clear_owed(x->node->store, scope_of(x), page, list_next_page, x));
+    if (is_confirmed) {
+        base_asked(job_store_clear_owed(x->node->store, scope_of(x), &x->sent, read_next_page, x));
+    } else if (loop_now_ms(x->node->loop) >= x->deadline_ms) {
+        read_next_page(x, 0);
+    } else {
+        scope_timer_start(scope_of(x), &x->poll, POLL_MS, 0, poll_confirmations, x);
+    }
 }
 
-/* Returns false if the run's replication is busy with a move, or has no place for the member. */
+/* Returns false if the run has to wait for the next walk. */
 static bool send_owed_record(struct node *n, const struct run *run, uint32_t member)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
@@ -64,6 +51,7 @@ static bool send_owed_record(struct node *n, const struct run *run, uint32_t mem
         return !h->drop; /* the entry has a record that is at least as new */
     }
     if (c != NULL && (c->moving || c->n == RUN_REPLICA_NODES_MAX)) {
+        n->replicas->changed |= c->moving;
         return false;
     }
     CODE_PROBE(replica_owed_record_sent);
@@ -76,46 +64,24 @@ static bool send_owed_record(struct node *n, const struct run *run, uint32_t mem
     return true;
 }
 
-static void leave_for_next_walk(struct sending *x, struct ulid id)
+static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
-    for (size_t i = 0; i < x->page.len; i++) {
-        if (ulid_eq(x->page.v[i], id)) {
-            x->page.v[i] = x->page.v[--x->page.len];
+    struct sending *x = arg;
+
+    if (len == 0 || member_find_live_by_id(x->node, x->sent.node) == NULL) {
+        runs_get_contact(x->node, x->sent.node)->is_sent_owed_records = false;
+        (void)scope_end(scope_of(x));
+        return;
+    }
+    x->after = runs[len - 1].id;
+    x->sent.len = 0;
+    for (size_t i = 0; i < len; i++) {
+        if (send_owed_record(x->node, &runs[i], x->sent.node)) {
+            x->sent.v[x->sent.len++] = runs[i].id;
         }
     }
-    x->node->replicas->changed |= runs_replication_find(x->node, id)->moving;
-}
-
-static void on_record_read(void *arg, int status, const struct run *run, bool own)
-{
-    struct sending *x = arg;
-
-    if (status != 0 && status != -ENOENT) {
-        finish_sending(x);
-        return;
-    }
-    if (status == 0 && !send_owed_record(x->node, run, x->page.node)) {
-        leave_for_next_walk(x, run->id);
-    }
-    if (--x->reads == 0) {
-        x->deadline_ms = loop_now_ms(x->node->loop) + WAIT_LIMIT_MS;
-        scope_timer_start(scope_of(x), &x->poll, POLL_MS, POLL_MS, poll_confirmations, x);
-    }
-}
-
-static void on_page_listed(void *arg, int status)
-{
-    struct sending *x = arg;
-
-    if (status != 0 || x->page.len == 0 || member_find_live_by_id(x->node, x->page.node) == NULL) {
-        finish_sending(x);
-        return;
-    }
-    x->reads = x->page.len;
-    for (size_t i = 0; i < x->page.len; i++) {
-        base_asked(
-            job_store_get_known(x->node->store, scope_of(x), x->page.v[i], on_record_read, x));
-    }
+    x->deadline_ms = loop_now_ms(x->node->loop) + WAIT_LIMIT_MS;
+    poll_confirmations(x);
 }
 
 void runs_send_owed_records(struct node *n, uint32_t member)
@@ -125,8 +91,8 @@ void runs_send_owed_records(struct node *n, uint32_t member)
     if (!contact->is_sent_owed_records) {
         contact->is_sent_owed_records = true;
         struct sending *x = base_open(&n->scope, sizeof *x, NULL);
-        *x = (struct sending){ .node = n, .page.node = member };
-        list_next_page(x, 0);
+        *x = (struct sending){ .node = n, .sent.node = member };
+        read_next_page(x, 0);
     }
 }
 

@@ -9,6 +9,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <sys/param.h>
 #include <sys/stat.h>
 
 #include "agent/base/uv_bodies.h"
@@ -70,8 +71,7 @@ struct sender {
     /* duration of the last slow request; until when the node counts as slow */
     uint64_t took_ms, slow_ms;
     struct peer_hash_list batch; /* the runs of the last message */
-    uint64_t
-        seq; /* of that message; 0: the node has release 0.6.0, whose hashes would include it */
+    uint64_t seq;                /* of that message (replica.h); 0: none */
 };
 
 _Static_assert((int)PEER_HASHES_MAX == PEER_REPLICA_BATCH_MAX, "`batch` serves both messages");
@@ -637,15 +637,6 @@ static void record_ownership_check(struct runs_replication_at *h, bool is_ours)
     }
 }
 
-/* Counting from this machine's time keeps `seq` rising across restarts. */
-static uint64_t draw_seq(struct node *n)
-{
-    const uint64_t now_us = (uint64_t)sys_wall_us();
-
-    n->replicas->seq = now_us > n->replicas->seq ? now_us : n->replicas->seq + 1;
-    return n->replicas->seq;
-}
-
 /* If the clock was set back while this node was down, a replica has a higher `seq` than the last
  * message. The record is then sent again, with a still higher one. */
 static void overtake_seq(struct sender *s, struct runs_replication_at *h, const struct run *stands)
@@ -654,7 +645,7 @@ static void overtake_seq(struct sender *s, struct runs_replication_at *h, const 
 
     if (run_owner(stands) == n->id32 && s->seq != 0 && stands->seq > s->seq) {
         CODE_PROBE(replica_has_higher_seq);
-        n->replicas->seq = stands->seq > n->replicas->seq ? stands->seq : n->replicas->seq;
+        n->replicas->seq = MAX(n->replicas->seq, stands->seq);
         h->dirty = true;
     }
 }
@@ -846,7 +837,10 @@ static void write_record_message(struct sender *s, const struct member *p, struc
     const size_t most = (size_t)PEER_REPLICA_BATCH_MAX >> count_backoff_steps(s);
     struct list later;
 
-    s->seq = member_has_older_release(p, PROTOCOL_0_7) ? 0 : draw_seq(s->node);
+    /* The clock keeps `seq` rising across restarts. Release 0.6.0 would hash it with the record. */
+    uint64_t *last_seq = &s->node->replicas->seq;
+    *last_seq = MAX(*last_seq + 1, (uint64_t)sys_wall_us());
+    s->seq = member_has_older_release(p, PROTOCOL_0_7) ? 0 : *last_seq;
     peer_replica_begin_message(body);
     list_init(&later);
     while (!list_empty(&s->queue) && s->batch.len < most && body->len < PEER_REPLICA_BYTES_MAX) {
