@@ -231,8 +231,7 @@ static void on_replica_read(void *arg, int status, const struct run *run, const 
     if (run_is_ended(run)) {
         take_over_ended_run(n, &x->run);
     } else {
-        struct job *copy = spec != NULL ? job_dup(spec) : NULL;
-        x->doc = copy != NULL ? doc_new(copy) : NULL;
+        x->doc = spec != NULL ? doc_new(job_dup(spec)) : NULL;
         take_over_unfinished_run(n, &x->run);
     }
     /* no payload, or a small one in the database: no file has to be linked */

@@ -192,9 +192,7 @@ void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *
         run_to_record(&w, &x->v[i].run);
         x->v[i].record.n = x->records.len - before;
     }
-    if (buf_error(&x->records) != 0) {
-        base_out_of_memory("the records of cancelled runs");
-    }
+    INSIST(buf_error(&x->records) == 0);
     /* Point each entry at its record only now: the buffer could move while it grew. */
     const char *at = buf_cstr(&x->records);
     for (size_t i = 0; i < len; i++) {

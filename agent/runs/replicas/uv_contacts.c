@@ -15,7 +15,7 @@ static struct runs_contact *add_contact(struct runs_replicas *r, uint32_t id)
     struct runs_contact *c;
 
     if (r->contacts.by_id.len < MEMBER_IDS_MAX) {
-        c = base_new(sizeof *c, "the state for another node");
+        c = mem_zalloc(sizeof *c);
     } else {
         c = LIST_ITEM(r->contacts.list.next, struct runs_contact, link);
         (void)map_remove(&r->contacts.by_id, make_id_key(&c->id));
@@ -23,9 +23,8 @@ static struct runs_contact *add_contact(struct runs_replicas *r, uint32_t id)
     }
     *c = (struct runs_contact){ .id = id };
     list_push_back(&r->contacts.list, &c->link);
-    if (map_add(&r->contacts.by_id, make_id_key(&c->id), c) != 0) {
-        base_out_of_memory("the state for another node");
-    }
+    const int added = map_add(&r->contacts.by_id, make_id_key(&c->id), c);
+    INSIST(added == 0);
     return c;
 }
 

@@ -21,7 +21,7 @@ static void on_counts_row_changed(void *arg, const struct table_row_view *row,
 
 int runs_init_replicas(struct node *n)
 {
-    struct runs_replicas *r = base_new(sizeof *r, "the state of replication");
+    struct runs_replicas *r = mem_zalloc(sizeof *r);
 
     n->replicas = r;
     list_init(&r->list);

@@ -163,7 +163,7 @@ static void link_files_in_thread(void *p)
     x->rc = sys_fsync_dir(x->dirs.copies);
 }
 
-/* Encodes the files that came inside the message as database rows. Returns 0, -EFBIG or -ENOMEM. */
+/* Encodes the files that came inside the message as database rows. Returns 0 or -EFBIG. */
 static int encode_inline_files_as_rows(struct replicas_job *x)
 {
     for (size_t i = 0; i < x->copies.n; i++) {
@@ -213,9 +213,6 @@ static void serve_records(struct node *n, struct query *q, struct str from, stru
     job->dirs = n->dirs;
     buf_init(&job->rows, 2 * PEER_MSG_MAX);
     job->body = mem_dup(body.n != 0 ? body.p : "", body.n + 1);
-    if (job->body == NULL) {
-        base_out_of_memory("copies");
-    }
     int rc = peer_replica_parse((struct str){ job->body, body.n }, PEER_REPLICA_BATCH_MAX,
                                 &job->copies, &e);
     if (rc == 0 && (rc = encode_inline_files_as_rows(job)) != 0) {

@@ -44,8 +44,8 @@ static void add_replica_node(struct runs_replication *c, uint32_t replica_node, 
 {
     /* Allocated on demand: a lone node's runs have no replicas, and a million of them may be
      * waiting. */
-    if (c->to == NULL && (c->to = mem_calloc(RUN_REPLICA_NODES_MAX, sizeof(*c->to))) == NULL) {
-        base_out_of_memory("a run's copies");
+    if (c->to == NULL) {
+        c->to = mem_calloc(RUN_REPLICA_NODES_MAX, sizeof(*c->to));
     }
     struct runs_replication_at *h = &c->to[c->n++];
 
@@ -102,7 +102,7 @@ static void sync_replica_nodes(struct runs_replication *c, const struct run *run
 static struct runs_replication *runs_replication_new(struct node *n, const struct run *run,
                                                      bool has)
 {
-    struct runs_replication *c = base_new(sizeof(*c), "a run's copies");
+    struct runs_replication *c = mem_zalloc(sizeof(*c));
 
     c->node = n;
     c->id = run->id;
@@ -111,9 +111,8 @@ static struct runs_replication *runs_replication_new(struct node *n, const struc
     buf_init(&c->record, RECORD_MAX);
     sync_replica_nodes(c, run, has);
     list_push_back(&n->replicas->list, &c->link);
-    if (map_add(&n->replicas->by_run, ulid_key(&c->id), c) != 0) {
-        base_out_of_memory("a run's copies");
-    }
+    const int added = map_add(&n->replicas->by_run, ulid_key(&c->id), c);
+    INSIST(added == 0);
     return c;
 }
 
@@ -387,13 +386,10 @@ void runs_replicate_new_run(struct node *n, const struct run *run, uint64_t seq,
     }
     c = runs_replication_new(n, run, false);
     c->run = mem_dup(run, sizeof(*run));
-    if (c->run == NULL) {
-        base_out_of_memory("a run's copies");
-    }
     c->seq = seq;
     c->has_key = has_key;
-    c->linked = linked->bytes != 0 ? mem_dup(linked, sizeof(*linked)) : NULL;
-    if (c->linked != NULL) {
+    if (linked->bytes != 0) {
+        c->linked = mem_dup(linked, sizeof(*linked));
         c->linked->run = run->id;
     }
     if (c->n != 0) {

@@ -84,7 +84,7 @@ static struct sender *find_or_add_sender(struct node *n, uint32_t id)
             return s;
         }
     }
-    struct sender *s = base_new(sizeof(*s), "a sender of copies");
+    struct sender *s = mem_zalloc(sizeof(*s));
     s->node = n;
     s->id = id;
     list_init(&s->queue);
@@ -510,8 +510,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
         return;
     }
     c->asking = false;
-    struct job *copy = status == 0 && spec != NULL ? job_dup(spec) : NULL;
-    struct doc *doc = copy != NULL ? doc_new(copy) : NULL;
+    struct doc *doc = status == 0 && spec != NULL ? doc_new(job_dup(spec)) : NULL;
     if (doc != NULL) {
         docs_put(&n->runs->docs, str_of(base_id_text(a.id, key)), doc);
         doc_unref(doc);
