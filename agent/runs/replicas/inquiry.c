@@ -77,6 +77,9 @@ bool inquiry_does_record_count(const struct peer_about *asked, const struct run 
     if (!is_own && !run_is_ended(have) && run_owner(have) == asker && have->epoch == asked->epoch) {
         return false; /* two owners with the same epoch have each given the run up to the other */
     }
+    if (asked->open_round != 0 && have->user_retries >= asked->open_round) {
+        return true; /* a user's retry wins, even in a lower epoch */
+    }
     return have->epoch >= asked->epoch || has_newer_outbox(have, asked) ||
            knows_of_start(have, asked) || job_replica_ends_round(have, asked->open_round);
 }
