@@ -94,6 +94,9 @@ static bool may_hand_over_run(struct node *n, const struct run *run, bool batche
     if (run_is_batch(run)) {
         return batches;
     }
+    if (run->launch_boot != 0 && run->state == RUN_PREPARING) {
+        return false; /* its executor may still await this node's word, and could not start again */
+    }
     return remote != NULL ? remote->state == REMOTE_TAKEN && !remote->ending
                           : run->state == RUN_QUEUED;
 }

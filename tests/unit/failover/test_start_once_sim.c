@@ -59,6 +59,18 @@ SCENARIO(an_executor_that_misses_the_permission_asks_again)
     expect_one_start(0, id, RUN_SUCCEEDED);
 }
 
+SCENARIO(a_leaving_owner_keeps_the_run_until_its_executor_has_the_permission)
+{
+    begin_cluster(2, ONCE ONLY_ON("n1"));
+    script_intercept(1, 0, "started", VIRTUAL_ANSWER_LOST);
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(1, id).launch_boot != 0);
+    virtual_node_hand_over(&virtual_hosts[0]);
+    script_pass(2);
+    script_intercept(1, 0, "started", VIRTUAL_DELIVERED);
+    expect_one_start(1, id, RUN_SUCCEEDED);
+}
+
 /* A power loss would leave no trace of the start. */
 SCENARIO(the_program_waits_until_its_start_is_on_the_disk)
 {
