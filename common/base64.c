@@ -86,9 +86,6 @@ int base64_decode(struct str text, char **ret, size_t *ret_len)
         return -EINVAL;
     }
     char AUTO_MEM *out = mem_alloc(cap + 1);
-    if (out == NULL) {
-        return -ENOMEM;
-    }
     int rc = base64_read(text, out, cap, &len);
     if (rc != 0) {
         return rc;

@@ -62,11 +62,7 @@ static int buf_room(struct buf *b, size_t n)
     if (b->max != SIZE_MAX && cap > b->max + 1) {
         cap = b->max + 1;
     }
-    char *data = mem_realloc(b->data, cap);
-    if (data == NULL) {
-        return b->error = -ENOMEM;
-    }
-    b->data = data;
+    b->data = mem_realloc(b->data, cap);
     b->cap = cap;
     return 0;
 }
@@ -124,7 +120,7 @@ int buf_vaddf(struct buf *b, const char *fmt, va_list ap)
     va_copy(again, ap);
     int n = vsnprintf(room != 0 ? b->data + b->len : NULL, room, fmt, ap);
     if (n < 0) {
-        b->error = -ENOMEM;
+        b->error = -ENOBUFS; /* the text is longer than INT_MAX */
     } else if ((size_t)n < room && (size_t)n <= b->max - b->len) {
         b->len += (size_t)n;
     } else if (buf_room(b, (size_t)n) == 0) {

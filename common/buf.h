@@ -1,9 +1,9 @@
 /*
  * buf - bytes that grow up to a cap.
  *
- * Failure is sticky: after the first append that did not fit (-ENOBUFS: cap reached) or found no
- * memory (-ENOMEM), every later append is ignored and buf_error() says why; so a long piece of text
- * is built without a check per line. The data is always followed by a NUL that len does not count.
+ * Failure is sticky: after the first append that did not fit (-ENOBUFS), every later append is
+ * ignored and buf_error() says so; a long piece of text is thus built without a check per line. The
+ * data is always followed by a NUL that len does not count.
  */
 #ifndef COMMON_BUF_H
 #define COMMON_BUF_H
@@ -19,7 +19,7 @@ struct buf {
     size_t len;
     size_t cap; /* allocated, counting the NUL */
     size_t max; /* len never exceeds this */
-    int error;  /* 0, -ENOBUFS or -ENOMEM */
+    int error;  /* 0 or -ENOBUFS */
 };
 
 #define BUF_INIT(max_) ((struct buf){ .max = (max_) })

@@ -87,9 +87,9 @@ struct conf_seen {
 
 /* obj is set to the table's defaults. A default that does not parse is an INSIST. */
 void conf_defaults(const struct conf_table *t, void *obj);
-/* Takes in one file's text; name is for messages. obj may be partly written on failure. seen may
- * be NULL; else the caller zeroes it before each file. A file may set a key once, and so replaces
- * what an earlier file has set. -EINVAL, -E2BIG, -ENOMEM. */
+/* Takes in one file's text; name is for messages. obj may be partly written on failure. seen may be
+ * NULL; else the caller zeroes it before each file. A file may set a key once, and so replaces what
+ * an earlier file has set. -EINVAL, -E2BIG. */
 int conf_parse(const struct conf_table *t, const char *name, struct str text, void *obj,
                struct conf_seen *seen, struct err *e);
 /* Appends a warning line for each value in which a '#' may have been meant as a comment. */

@@ -119,9 +119,6 @@ int digest_ctx_new(enum digest_algo algo, struct digest_ctx **ret)
 {
     REQUIRE(digest_len(algo) != 0);
     struct digest_ctx *c = mem_zalloc(sizeof *c);
-    if (c == NULL) {
-        return -ENOMEM;
-    }
     c->algo = algo;
     c->md = EVP_MD_fetch(NULL, digest_algo_name(algo), NULL);
     c->ctx = EVP_MD_CTX_new();

@@ -305,7 +305,7 @@ static int read_json(const struct fields_row *f, const struct json *v, char *dst
         json_w_value(&w, v);
     }
     if (buf_error(&b) != 0) {
-        return buf_error(&b) == -ENOMEM ? -ENOMEM : -EINVAL;
+        return -EINVAL;
     }
     (void)str_copy(dst, f->size, buf_str(&b));
     return 0;
@@ -335,7 +335,7 @@ static int read_array(struct fields_reader *r, const struct fields_row *f, const
                 memset((char *)s + item.at, 0, item.size);
             }
         }
-        if (rc == -ENOMEM || (rc != 0 && counted && is_strict(r, f))) {
+        if (rc != 0 && counted && is_strict(r, f)) {
             return rc;
         }
         r->bad = NULL;
@@ -487,7 +487,7 @@ int fields_parse(struct str text, const struct fields_row *rows, void *s, struct
     int rc = json_parse(text.p, text.n, NULL, doc, e);
 
     if (rc != 0) {
-        return rc == -ENOMEM ? rc : -EINVAL;
+        return -EINVAL;
     }
     if (json_root(*doc)->type != JSON_OBJECT) {
         return err_say(e, -EINVAL, "%s: not an object", what);

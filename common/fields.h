@@ -83,7 +83,7 @@ struct fields_row {
     bool (*has)(const void *s); /* is the value non-empty? Default: not zero and not "" */
     /* Writes key and value. It may write several members, or none. */
     void (*write)(struct json_w *w, const struct fields_row *f, const void *s);
-    /* Reads v, which is never JSON null, into the struct. Returns 0, -EINVAL or -ENOMEM. */
+    /* Reads v, which is never JSON null, into the struct. Returns 0 or -EINVAL. */
     int (*read)(struct fields_reader *r, const struct json *v, void *s);
 };
 
@@ -137,8 +137,8 @@ void fields_write_object(struct json_w *w, const struct fields_row *rows, const 
                          unsigned view);
 void fields_format(struct buf *out, const struct fields_row *rows, const void *s);
 
-/* Reads the members of o into s; a value that is not an object counts as empty. Returns 0, -ENOMEM,
- * or -EINVAL with a message that begins with `what` and names the bad or missing member. */
+/* Reads the members of o into s; a value that is not an object counts as empty. Returns 0, or
+ * -EINVAL with a message that begins with `what` and names the bad or missing member. */
 int fields_read(const struct json *o, const struct fields_row *rows, void *s, bool lenient,
                 const char *what, struct err *e);
 /* Parses a JSON text, which must be an object, and reads it into s like fields_read() with

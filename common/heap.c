@@ -89,15 +89,8 @@ int heap_push(struct heap *h, struct heap_node *n, uint64_t key)
         return -ENOBUFS;
     }
     if (h->len == h->cap) {
-        if (h->cap > SIZE_MAX / 2 / sizeof *h->slots) {
-            return -ENOMEM;
-        }
         size_t cap = h->cap != 0 ? h->cap * 2 : HEAP_FIRST;
-        struct heap_slot *slots = mem_realloc(h->slots, cap * sizeof *slots);
-        if (slots == NULL) {
-            return -ENOMEM;
-        }
-        h->slots = slots;
+        h->slots = mem_realloc(h->slots, cap * sizeof *h->slots);
         h->cap = cap;
     }
     n->key = key;

@@ -31,7 +31,7 @@ struct heap {
 void heap_init(struct heap *h, size_t max);
 void heap_release(struct heap *h); /* the elements are the caller's */
 void heap_node_init(struct heap_node *n);
-/* 0, -ENOMEM, or -ENOBUFS at max. n must not be in a heap. */
+/* 0, or -ENOBUFS at max. n must not be in a heap. */
 int heap_push(struct heap *h, struct heap_node *n, uint64_t key);
 struct heap_node *heap_min(const struct heap *h); /* NULL when empty */
 /* Does nothing when n is in no heap. */

@@ -30,16 +30,12 @@ enum {
 /* The longest request line: method, target and version. */
 enum { REQUEST_LINE_MAX = HTTP1_TARGET_MAX + 64 };
 
-int http1_new(enum http1_side side, struct http1 **ret)
+struct http1 *http1_new(enum http1_side side)
 {
     struct http1 *h = mem_zalloc(sizeof *h);
-    if (h == NULL) {
-        return -ENOMEM;
-    }
     h->side = side;
     buf_init(&h->trailers, HTTP1_TRAILERS_KEPT);
-    *ret = h;
-    return 0;
+    return h;
 }
 
 struct http1 *http1_free(struct http1 *h)
@@ -130,41 +126,31 @@ int http1_fail(struct http1 *h, int code, int status, struct err *e, const char 
 
 /* --- the head --- */
 
-static int head_grow(struct http1 *h, size_t need)
+static void head_grow(struct http1 *h, size_t need)
 {
     size_t cap = h->buf_cap != 0 ? h->buf_cap : HEAD_FIRST;
     while (cap < need) {
         cap *= 2;
     }
     if (cap == h->buf_cap) {
-        return 0;
+        return;
     }
-    char *buf = mem_realloc(h->buf, cap);
-    if (buf == NULL) {
-        return -ENOMEM;
-    }
-    h->buf = buf;
+    h->buf = mem_realloc(h->buf, cap);
     h->buf_cap = cap;
-    return 0;
 }
 
 /* Makes sure that the header array has a free entry for the line just completed. */
-static int headers_grow(struct http1 *h)
+static void headers_grow(struct http1 *h)
 {
     if (h->lines < h->headers_cap) {
-        return 0;
+        return;
     }
     size_t cap = h->headers_cap != 0 ? h->headers_cap * 2 : HEADERS_FIRST;
     if (cap > HTTP1_HEADERS_MAX) {
         cap = HTTP1_HEADERS_MAX;
     }
-    struct http1_header *headers = mem_realloc(h->headers, cap * sizeof *headers);
-    if (headers == NULL) {
-        return -ENOMEM;
-    }
-    h->headers = headers;
+    h->headers = mem_realloc(h->headers, cap * sizeof *h->headers);
     h->headers_cap = cap;
-    return 0;
 }
 
 static bool head_first_line(const struct http1 *h)
@@ -191,9 +177,7 @@ static int head_line(struct http1 *h, struct str line, bool *ret_over, struct er
     if (h->lines == HTTP1_HEADERS_MAX) {
         return http1_fail(h, -E2BIG, 431, e, "more than %d header fields", HTTP1_HEADERS_MAX);
     }
-    if (headers_grow(h) != 0) {
-        return http1_fail(h, -ENOMEM, 503, e, "out of memory");
-    }
+    headers_grow(h);
     h->lines++;
     return http1_check_header_line(h, line, e);
 }
@@ -293,9 +277,7 @@ static int feed_head(struct http1 *h, const char *p, size_t n, size_t *ret_used,
     /* Copy up to one byte more than the limit, to detect a head that exceeds it. */
     size_t had = h->len;
     size_t take = n < HTTP1_HEAD_MAX + 1 - had ? n : HTTP1_HEAD_MAX + 1 - had;
-    if (head_grow(h, had + take) != 0) {
-        return http1_fail(h, -ENOMEM, 503, e, "out of memory");
-    }
+    head_grow(h, had + take);
     memcpy(h->buf + had, p, take);
     h->len = had + take;
     r = head_scan(h, e);
@@ -458,9 +440,8 @@ static int trailer_byte(struct http1 *h, char c, struct err *e)
     if (++h->overhead > max) {
         return http1_fail(h, -E2BIG, 431, e, "trailers are longer than %zu bytes", max);
     }
-    if (h->opt.keep_trailers && h->trailers.len < HTTP1_TRAILERS_KEPT &&
-        buf_addc(&h->trailers, c) != 0) {
-        return http1_fail(h, -ENOMEM, 503, e, "out of memory");
+    if (h->opt.keep_trailers && h->trailers.len < HTTP1_TRAILERS_KEPT) {
+        (void)buf_addc(&h->trailers, c);
     }
     if (h->saw_cr) {
         if (c != '\n') {

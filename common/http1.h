@@ -71,8 +71,8 @@ struct http1_options {
 
 struct http1;
 
-/* Allocates one connection's parser. -ENOMEM. */
-int http1_new(enum http1_side side, struct http1 **ret);
+/* Allocates one connection's parser. */
+struct http1 *http1_new(enum http1_side side);
 struct http1 *http1_free(struct http1 *h);
 /* Call it before a message's first byte. The options outlast http1_reset(). */
 void http1_set_options(struct http1 *h, const struct http1_options *opt);
@@ -87,7 +87,7 @@ void http1_expect_no_body(struct http1 *h);
  * HTTP1_HEAD  http1_head() is complete; body events follow (or END at once);
  * HTTP1_BODY  *ret_body is a slice of the caller's bytes;
  * HTTP1_END   the message is over.
- * Or negative: -EBADMSG malformed, -E2BIG a limit, -EPROTO smuggling trick, -ENOMEM; e has the
+ * Or negative: -EBADMSG malformed, -E2BIG a limit, -EPROTO smuggling trick; e has the
  * reason and http1_status() the status to answer (400, 413, 414, 431, 501, 505). Call again with
  * the rest. */
 int http1_feed(struct http1 *h, const char *p, size_t n, size_t *ret_used, struct str *ret_body,

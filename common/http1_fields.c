@@ -131,7 +131,7 @@ struct http1_header *http1_headers_dup(const struct http1_header *headers, size_
     }
     struct http1_header *copy = mem_alloc(n * sizeof *copy + bytes + 1);
     char *p = (char *)(copy + n);
-    for (size_t i = 0; copy != NULL && i < n; i++) {
+    for (size_t i = 0; i < n; i++) {
         const struct str from[] = { headers[i].name, headers[i].value };
         struct str *const to[] = { &copy[i].name, &copy[i].value };
         for (size_t k = 0; k < ARRAY_LEN(from); k++) {

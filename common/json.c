@@ -2,8 +2,7 @@
  * The JSON parser, built on yajl's callbacks. yajl's pitfalls and how we avoid them (all tested):
  *
  *  - Its tree API recurses. We use only the callbacks, and they count the depth.
- *  - It never checks for a failed allocation. Our allocator calls longjmp() instead of returning
- *    NULL, and we then free the blocks that yajl held.
+ *  - It never checks for a failed allocation, so it gets mem_alloc(), which cannot fail.
  *  - A text split over several calls takes quadratic time. We make a single call.
  *  - It accepts overlong UTF-8, lone surrogates and \u0000 (and drops the character after a lone
  *    surrogate). We check the text before yajl sees it.
@@ -14,7 +13,6 @@
 
 #include <errno.h>
 #include <math.h>
-#include <setjmp.h>
 #include <stdalign.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -22,7 +20,6 @@
 #include <yajl/yajl_parse.h>
 
 #include "common/insist.h"
-#include "common/list.h"
 #include "common/mem.h"
 #include "common/text.h"
 
@@ -62,13 +59,7 @@ static void *doc_alloc(struct json_doc *doc, size_t n, size_t align)
         if (cap < n) {
             cap = n;
         }
-        if (cap > SIZE_MAX - sizeof *c) {
-            return NULL;
-        }
         c = mem_alloc(sizeof *c + cap);
-        if (c == NULL) {
-            return NULL;
-        }
         c->next = doc->chunks;
         c->cap = cap;
         doc->chunks = c;
@@ -118,52 +109,22 @@ struct json_parser {
     size_t token_end; /* end offset of the last token that caused a callback */
     int error;        /* set when a callback refuses the input */
     char why[160];
-    /* The blocks that yajl has allocated, and the longjmp() target for a failed allocation. */
-    struct list blocks;
-    jmp_buf no_memory;
     struct json_level levels[]; /* depth_max entries */
 };
 
-struct yajl_block {
-    struct list link;
-    alignas(max_align_t) char data[];
-};
-
-static void *yajl_block_new(void *ctx, size_t n)
+static void *alloc_for_yajl(void *ctx, size_t n)
 {
-    struct json_parser *p = ctx;
-    struct yajl_block *b = n <= SIZE_MAX - sizeof *b ? mem_alloc(sizeof *b + n) : NULL;
-    if (b == NULL) {
-        longjmp(p->no_memory, 1);
-    }
-    list_push_back(&p->blocks, &b->link);
-    return b->data;
+    return mem_alloc(n);
 }
 
-static void yajl_block_free(void *ctx, void *data)
+static void *realloc_for_yajl(void *ctx, void *p, size_t n)
 {
-    if (data != NULL) {
-        struct yajl_block *b = CONTAINER_OF(data, struct yajl_block, data);
-        list_remove(&b->link);
-        mem_free(b);
-    }
+    return mem_realloc(p, n);
 }
 
-static void *yajl_block_resize(void *ctx, void *data, size_t n)
+static void free_for_yajl(void *ctx, void *p)
 {
-    struct json_parser *p = ctx;
-    if (data == NULL) {
-        return yajl_block_new(ctx, n);
-    }
-    struct yajl_block *b = CONTAINER_OF(data, struct yajl_block, data);
-    list_remove(&b->link);
-    struct yajl_block *bigger = n <= SIZE_MAX - sizeof *b ? mem_realloc(b, sizeof *b + n) : NULL;
-    if (bigger == NULL) {
-        list_push_back(&p->blocks, &b->link);
-        longjmp(p->no_memory, 1);
-    }
-    list_push_back(&p->blocks, &bigger->link);
-    return bigger->data;
+    mem_free(p);
 }
 
 __attribute__((format(printf, 3, 4))) static int json_refuse(struct json_parser *p, int code,
@@ -177,23 +138,14 @@ __attribute__((format(printf, 3, 4))) static int json_refuse(struct json_parser 
     return 0; /* tells yajl to stop */
 }
 
-static int json_no_memory(struct json_parser *p)
-{
-    return json_refuse(p, -ENOMEM, "out of memory");
-}
-
-static bool doc_str(struct json_parser *p, const unsigned char *s, size_t n, struct str *ret)
+static struct str doc_str(struct json_parser *p, const unsigned char *s, size_t n)
 {
     char *copy = doc_alloc(p->doc, n + 1, 1);
-    if (copy == NULL) {
-        return false;
-    }
     if (n != 0) {
         memcpy(copy, s, n);
     }
     copy[n] = '\0';
-    *ret = (struct str){ copy, n };
-    return true;
+    return (struct str){ copy, n };
 }
 
 /* Appends a new node to the innermost open array or object. On failure, calls json_refuse() and
@@ -205,10 +157,6 @@ static struct json *json_add(struct json_parser *p, enum json_type type)
         return NULL;
     }
     struct json *node = doc_alloc(p->doc, sizeof *node, alignof(struct json));
-    if (node == NULL) {
-        json_no_memory(p);
-        return NULL;
-    }
     p->nodes_left--;
     p->token_end = yajl_get_bytes_consumed(p->yajl);
     *node = (struct json){ .type = type, .key = p->key };
@@ -274,11 +222,7 @@ static int on_number(void *ctx, const char *text, size_t n)
     }
     node->u.d = d;
     if (p->keep_numbers) {
-        struct str kept;
-        if (!doc_str(p, (const unsigned char *)text, n, &kept)) {
-            return json_no_memory(p);
-        }
-        node->u.text = kept.p;
+        node->u.text = doc_str(p, (const unsigned char *)text, n).p;
     }
     return 1;
 }
@@ -287,8 +231,8 @@ static int on_string(void *ctx, const unsigned char *s, size_t n)
 {
     struct json_parser *p = ctx;
     struct json *node = json_add(p, JSON_STRING);
-    if (node != NULL && !doc_str(p, s, n, &node->u.s)) {
-        return json_no_memory(p);
+    if (node != NULL) {
+        node->u.s = doc_str(p, s, n);
     }
     return node != NULL;
 }
@@ -304,9 +248,7 @@ static int on_key(void *ctx, const unsigned char *s, size_t n)
     struct json_parser *p = ctx;
     const struct json *object = p->levels[p->depth - 1].node;
 
-    if (!doc_str(p, s, n, &p->key)) {
-        return json_no_memory(p);
-    }
+    p->key = doc_str(p, s, n);
     if (object->count < JSON_KEYS_LINEAR) {
         JSON_EACH (member, object) {
             if (str_eq(member->key, p->key)) {
@@ -364,9 +306,6 @@ static int on_close_object(void *ctx)
     if (object->count > JSON_KEYS_LINEAR) {
         AUTO_MEM const struct str **keys = mem_calloc(object->count, sizeof *keys);
         size_t n = 0;
-        if (keys == NULL) {
-            return json_no_memory(p);
-        }
         JSON_EACH (member, object) {
             keys[n++] = &member->key;
         }
@@ -491,11 +430,8 @@ static int json_run(struct json_parser *p, struct err *e)
         .yajl_start_array = on_open_array,
         .yajl_end_array = on_close_array,
     };
-    yajl_alloc_funcs memory = { yajl_block_new, yajl_block_resize, yajl_block_free, p };
+    yajl_alloc_funcs memory = { alloc_for_yajl, realloc_for_yajl, free_for_yajl, NULL };
 
-    if (setjmp(p->no_memory) != 0) {
-        return err_set(e, -ENOMEM, "cannot parse JSON");
-    }
     p->yajl = yajl_alloc(&callbacks, &memory, p);
     yajl_config(p->yajl, yajl_allow_comments, 0);
     yajl_config(p->yajl, yajl_dont_validate_strings, 0);
@@ -509,9 +445,6 @@ static int json_run(struct json_parser *p, struct err *e)
         return quote < 0 ? 0
                          : json_fail(p, p->token_end + (size_t)quote, -EINVAL,
                                      "parse error: trailing garbage", e);
-    }
-    if (p->error == -ENOMEM) {
-        return err_set(e, -ENOMEM, "cannot parse JSON");
     }
     if (p->error != 0) {
         return json_fail(p, json_error_at(p), p->error, p->why, e);
@@ -530,11 +463,6 @@ int json_parse(const void *text, size_t n, const struct json_limits *limits,
 
     struct json_doc *doc = mem_zalloc(sizeof *doc);
     struct json_parser *p = mem_zalloc(sizeof *p + depth_max * sizeof p->levels[0]);
-    int r = -ENOMEM;
-    if (doc == NULL || p == NULL) {
-        (void)err_set(e, -ENOMEM, "cannot parse JSON");
-        goto out;
-    }
     struct str all = text_unmarked((struct str){ n != 0 ? text : "", n });
     p->doc = doc;
     p->text = all.p;
@@ -543,19 +471,15 @@ int json_parse(const void *text, size_t n, const struct json_limits *limits,
     p->nodes_max = p->nodes_left = nodes_max;
     p->big_numbers = limits != NULL && limits->big_numbers;
     p->keep_numbers = limits != NULL && limits->keep_numbers;
-    list_init(&p->blocks);
-    r = json_check_text(p, e);
+    int r = json_check_text(p, e);
     if (r == 0) {
         r = json_run(p, e);
-        LIST_EACH_SAFE (l, &p->blocks) {
-            mem_free(LIST_ITEM(l, struct yajl_block, link));
-        }
+        yajl_free(p->yajl);
     }
     if (r == 0) {
         INSIST(doc->root != NULL && p->depth == 0);
         *ret_doc = TAKE(doc);
     }
-out:
     mem_free(p);
     json_free(doc);
     return r;

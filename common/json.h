@@ -46,8 +46,8 @@ struct json_limits {
 
 struct json_doc; /* owns the tree */
 
-/* 0 and *ret_doc; -EINVAL (malformed; e says "line 3, column 7: …"), -E2BIG (a limit), -ENOMEM.
- * limits may be NULL. The text is copied as needed: it may go away. */
+/* 0 and *ret_doc; -EINVAL (malformed; e says "line 3, column 7: …"), -E2BIG (a limit). limits may
+ * be NULL. The text is copied as needed: it may go away. */
 int json_parse(const void *text, size_t n, const struct json_limits *limits,
                struct json_doc **ret_doc, struct err *e);
 struct json_doc *json_free(struct json_doc *doc); /* returns NULL */

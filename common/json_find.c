@@ -35,9 +35,6 @@ static void select_by_key(struct json_find *f)
         rc = json_parse(f->key.data, f->key.len, NULL, &doc, NULL);
         key = rc == 0 ? json_root(doc)->u.s : key;
     }
-    if (rc == -ENOMEM) {
-        f->refusal = "out of memory";
-    }
     f->is_selected =
         rc == 0 && str_eq(key, json_pointer_get_token(f->pointer, f->matched - 1, token));
     f->is_before_key = false;
@@ -142,9 +139,6 @@ int json_find_finish(struct json_find *f, struct str *ret, struct err *e)
     }
     if (f->refusal != NULL) {
         return err_say(e, -EINVAL, "%s", f->refusal);
-    }
-    if (buf_error(&f->value) == -ENOMEM) {
-        return err_say(e, -ENOMEM, "out of memory");
     }
     if (buf_error(&f->value) != 0) {
         return err_say(e, -E2BIG, "the value has more than %d bytes", JSON_FIND_VALUE_MAX);

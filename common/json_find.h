@@ -38,8 +38,8 @@ void json_find_release(struct json_find *f);
 /* Returns false at the first byte that cannot be JSON, and from then on. */
 bool json_find_feed(struct json_find *f, struct str bytes);
 /* Gives the value as it is written, valid as long as *f. Returns 0; -ENOENT if the value is missing
- * or null; or -EINVAL, -E2BIG or -ENOMEM with a message: the stream is not JSON, a key on the way
- * to the value appears twice, or the value is an array, an object or too long. */
+ * or null; or -EINVAL or -E2BIG with a message: the stream is not JSON, a key on the way to the
+ * value appears twice, or the value is an array, an object or too long. */
 int json_find_finish(struct json_find *f, struct str *ret, struct err *e);
 
 #endif

@@ -186,8 +186,7 @@ static int alias(struct yaml *y, const yaml_event_t *ev)
         return refuse(y, ev->start_mark, "aliases add more than %d bytes", (int)COPIED_MAX);
     }
     AUTO_MEM char *copy = mem_dup(y->out->data + a->at, a->len);
-    return copy != NULL ? buf_add(y->out, copy, a->len)
-                        : err_set(y->e, -ENOMEM, "cannot read YAML");
+    return buf_add(y->out, copy, a->len);
 }
 
 /* ---- scalars ---- */
@@ -521,7 +520,7 @@ static int from_yaml(struct str text, const char *wanted, bool of_job, struct bu
 {
     yaml_parser_t parser;
     struct yaml *y = mem_zalloc(sizeof *y);
-    if (y == NULL || !yaml_parser_initialize(&parser)) {
+    if (!yaml_parser_initialize(&parser)) {
         mem_free(y);
         return err_set(e, -ENOMEM, "cannot read YAML");
     }

@@ -16,8 +16,8 @@
 #include "common/str.h"
 
 /* Appends each document of a YAML text as JSON and a newline. A document that is a lone scalar is
- * refused with the message `wanted`. Returns 0, -EINVAL (e says "line 3, column 7: …"), -ENOBUFS or
- * -ENOMEM. */
+ * refused with the message `wanted`. Returns 0, -EINVAL (e says "line 3, column 7: …") or
+ * -ENOBUFS. */
 int json_from_yaml(struct str text, const char *wanted, struct buf *out, struct err *e);
 /* Like json_from_yaml(), for job documents: the values of "env" become strings exactly as written,
  * so that 010 and 1.10 keep their spelling. */
@@ -25,7 +25,7 @@ int json_from_job_yaml(struct str text, const char *wanted, struct buf *out, str
 
 /* Appends the tree as one YAML document, without "---". Text that YAML 1.1 or 1.2 might read as
  * another type is quoted, so both get the same values. With `ascii`, non-ASCII characters are
- * escaped. Returns 0, -ENOBUFS or -ENOMEM. */
+ * escaped. Returns 0 or -ENOBUFS. */
 int json_to_yaml(const struct json *root, bool ascii, struct buf *out);
 
 #endif

@@ -179,9 +179,6 @@ int jwks_parse(struct str text, struct jwks **ret, struct err *e)
         return err_say(e, -E2BIG, "the key set is longer than %d bytes", JWKS_TEXT_MAX);
     }
     struct jwks *set = mem_zalloc(sizeof *set);
-    if (set == NULL) {
-        return err_set(e, -ENOMEM, "cannot read the key set");
-    }
     int rc = json_parse(text.p, text.n, &limits, &set->doc, e);
     rc = rc == 0 ? read_keys(set, e) : rc;
     if (rc != 0) {

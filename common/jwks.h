@@ -15,7 +15,7 @@ enum { JWKS_KEYS_MAX = 64, JWKS_TEXT_MAX = 256 * 1024 };
 struct jwks;
 
 /* Parses {"keys": [...]}. A set may have no usable key: so an issuer withdraws them all. Returns 0,
- * -EINVAL, -E2BIG or -ENOMEM. */
+ * -EINVAL or -E2BIG. */
 int jwks_parse(struct str text, struct jwks **ret, struct err *e);
 struct jwks *jwks_free(struct jwks *set); /* NULL is fine; returns NULL */
 size_t jwks_count_keys(const struct jwks *set);

@@ -24,9 +24,6 @@ static int parse_object(struct str part, const char *what, struct json_doc **ret
 
     int rc = base64_read(part, text, sizeof text, &len);
     rc = rc == 0 ? json_parse(text, len, &limits, ret, NULL) : rc;
-    if (rc == -ENOMEM) {
-        return err_set(e, rc, "cannot read the JWT");
-    }
     if (rc != 0 || json_root(*ret)->type != JSON_OBJECT) {
         return err_say(e, -EINVAL, "the JWT's %s is not a JSON object in Base64", what);
     }

@@ -39,7 +39,7 @@ struct jwt {
 };
 
 /* Parses a token of at most TOKEN_JWT_MAX bytes, which must have `iss`, `sub`, `aud` and `exp`.
- * Returns 0, -EINVAL or -ENOMEM. */
+ * Returns 0 or -EINVAL. */
 int jwt_parse(struct str text, struct jwt *ret, struct err *e);
 void jwt_release(struct jwt *t); /* a zeroed struct is fine */
 #define AUTO_JWT __attribute__((cleanup(jwt_release)))

@@ -302,7 +302,7 @@ int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e)
     const int rc = json_parse(text.p, text.n, NULL, &doc, NULL);
 
     if (rc != 0) {
-        return err_say(e, rc == -ENOMEM ? rc : -EINVAL, "the keyring is not JSON");
+        return err_say(e, -EINVAL, "the keyring is not JSON");
     }
     const struct json *root = json_root(doc);
     if (json_count(root, "format") > FORMAT) {

@@ -102,8 +102,8 @@ const char *keyring_step_name(enum keyring_step step);
 
 /* Appends the keyring file as JSON. Returns 0 or the buffer's error. */
 int keyring_file_write(struct buf *out, const struct keyring_file *f);
-/* Parses the JSON text of a keyring file. Returns 0, -EINVAL, -EPROTONOSUPPORT (a newer format) or
- * -ENOMEM. *ret is undefined after a failure. */
+/* Parses the JSON text of a keyring file. Returns 0, -EINVAL or -EPROTONOSUPPORT (a newer format).
+ * *ret is undefined after a failure. */
 int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e);
 
 /* Splits a join token, which is an API token, a dot, and the pin (fingerprint) of the cluster's

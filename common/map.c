@@ -82,12 +82,9 @@ static size_t map_slot(const struct map *m, struct str key, uint64_t hash)
     return i;
 }
 
-static int map_resize(struct map *m, size_t cap)
+static void map_resize(struct map *m, size_t cap)
 {
     struct map_entry *entries = mem_calloc(cap, sizeof *entries);
-    if (entries == NULL) {
-        return -ENOMEM;
-    }
     struct map_entry *old = m->entries;
     size_t old_cap = m->cap;
     m->entries = entries;
@@ -98,7 +95,6 @@ static int map_resize(struct map *m, size_t cap)
         }
     }
     mem_free(old);
-    return 0;
 }
 
 void *map_get(const struct map *m, struct str key)
@@ -120,10 +116,7 @@ int map_add(struct map *m, struct str key, void *value)
         return -ENOBUFS;
     }
     if (m->len >= m->cap / 4 * 3) {
-        int r = map_resize(m, m->cap != 0 ? m->cap * 2 : MAP_FIRST);
-        if (r != 0) {
-            return r;
-        }
+        map_resize(m, m->cap != 0 ? m->cap * 2 : MAP_FIRST);
     }
     m->entries[map_slot(m, key, hash)] =
         (struct map_entry){ .key = key, .value = value, .hash = hash };

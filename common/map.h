@@ -28,7 +28,7 @@ struct map {
 void map_init(struct map *m, size_t max, uint64_t k0, uint64_t k1);
 void map_release(struct map *m);                    /* keys and values are the caller's */
 void *map_get(const struct map *m, struct str key); /* NULL when absent */
-/* 0, -EEXIST, -ENOBUFS at max, -ENOMEM. value is not NULL. */
+/* 0, -EEXIST, -ENOBUFS at max. value is not NULL. */
 int map_add(struct map *m, struct str key, void *value);
 /* Returns the value that was there, or NULL. */
 void *map_remove(struct map *m, struct str key);

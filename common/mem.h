@@ -1,33 +1,31 @@
 /*
- * mem - heap memory, with a switch that makes the Nth request fail.
+ * mem - heap memory. Allocation never fails: without memory, the process says so on stderr and
+ * aborts. That loses nothing, because accepted runs are in the store and sandboxes keep running.
  *
- * All of the project's heap goes through here, so that one fault loop proves every unwind. Out of
- * memory is NULL (callers return -ENOMEM), never an abort.
+ * So cap every size that comes from outside before you allocate it, or a client can end the node.
+ * -ENOMEM never comes from here: it means that a library, the kernel or a budget has run out.
  */
 #ifndef COMMON_MEM_H
 #define COMMON_MEM_H
 
 #include <stddef.h>
 
-void *mem_alloc(size_t n) __attribute__((malloc, alloc_size(1), warn_unused_result));
-void *mem_zalloc(size_t n) __attribute__((malloc, alloc_size(1), warn_unused_result));
-/* n elements of size bytes, zeroed; NULL also when n * size overflows. */
-void *mem_calloc(size_t n, size_t size)
-    __attribute__((malloc, alloc_size(1, 2), warn_unused_result));
-/* As realloc(): p stays valid on failure. n == 0 is treated as 1. */
-void *mem_realloc(void *p, size_t n) __attribute__((alloc_size(2), warn_unused_result));
-void *mem_dup(const void *p, size_t n) __attribute__((malloc, warn_unused_result));
+#define MEM_NEVER_NULL __attribute__((returns_nonnull, warn_unused_result))
+
+void *mem_alloc(size_t n) MEM_NEVER_NULL __attribute__((malloc, alloc_size(1)));
+void *mem_zalloc(size_t n) MEM_NEVER_NULL __attribute__((malloc, alloc_size(1)));
+/* n elements of size bytes, zeroed. n * size must not overflow. */
+void *mem_calloc(size_t n, size_t size) MEM_NEVER_NULL __attribute__((malloc, alloc_size(1, 2)));
+/* As realloc(), but n == 0 is treated as 1. */
+void *mem_realloc(void *p, size_t n) MEM_NEVER_NULL __attribute__((alloc_size(2)));
+void *mem_dup(const void *p, size_t n) MEM_NEVER_NULL __attribute__((malloc));
 /* n bytes of s and a NUL. */
-char *mem_strndup(const char *s, size_t n) __attribute__((malloc, warn_unused_result));
-char *mem_strdup(const char *s) __attribute__((malloc, warn_unused_result));
+char *mem_strndup(const char *s, size_t n) MEM_NEVER_NULL __attribute__((malloc));
+char *mem_strdup(const char *s) MEM_NEVER_NULL __attribute__((malloc));
+/* Returns NULL without memory. Only for the unpacker of layers, which runs under RLIMIT_AS. */
+void *mem_try_alloc(size_t n) __attribute__((malloc, alloc_size(1), warn_unused_result));
 /* free(NULL) is fine. Returns NULL, so `p = mem_free(p)` forgets the pointer. */
 void *mem_free(void *p);
-
-/* Tests only: the request after the next `after` successful ones fails, and all that follow when
- * `forever` is true. after < 0 switches faults off. All threads share the count. */
-void mem_fail_after(long after, int forever);
-/* Requests made since the last mem_fail_after(). */
-long mem_fail_count(void);
 
 static inline void mem_cleanup(void *pp)
 {

@@ -422,9 +422,6 @@ int settings_parse_files(const struct settings_file *files, size_t files_len,
                          struct err *e)
 {
     AUTO_MEM struct settings *s = mem_alloc(sizeof *s);
-    if (s == NULL) {
-        return err_set(e, -ENOMEM, "cannot read the settings");
-    }
     settings_defaults(s);
     int r = take_all(files, files_len, overrides, overrides_len, s, e);
     if (r == 0 && (s->cluster.managed || given(s->cluster.join))) {
@@ -549,9 +546,6 @@ int settings_reload(struct settings *s, const struct settings *next, size_t *ret
 {
     AUTO_MEM struct settings *mixed = mem_dup(s, sizeof *s);
     size_t taken = 0;
-    if (mixed == NULL) {
-        return err_set(e, -ENOMEM, "cannot reload the settings");
-    }
     for (size_t i = 0; i < settings_table.keys_len; i++) {
         const struct conf_key *k = &settings_table.keys[i];
         if (conf_equal(k, s, next)) {

@@ -298,9 +298,9 @@ struct settings_file {
     struct str text;
 };
 
-/* Defaults, then the files, then the overrides ("--section.key=value"), then settings_check().
- * *ret is untouched on failure. -EINVAL, -ENOMEM.  A later file wins over an earlier one, and only
- * the result of all has to pass settings_check(). */
+/* Defaults, then the files, then the overrides ("--section.key=value"), then settings_check(). *ret
+ * is untouched on failure. -EINVAL. A later file wins over an earlier one, and only the result of
+ * all has to pass settings_check(). */
 int settings_parse_files(const struct settings_file *files, size_t files_len,
                          const char *const *overrides, size_t overrides_len, struct settings *ret,
                          struct err *e);
@@ -330,7 +330,7 @@ void settings_obstacles_each(const struct settings *s, void (*fn)(const char *se
 /* Takes the reloadable keys of next over into *s, all or none, and sets *ret_taken to how many
  * changed. Appends to `kept` (may be NULL) the names of the keys that differ but need a restart:
  * "node.slots, http.listen". -EINVAL: what would result contradicts itself (settings_check()); *s
- * is as before. -ENOMEM. */
+ * is as before. */
 int settings_reload(struct settings *s, const struct settings *next, size_t *ret_taken,
                     struct buf *kept, struct err *e);
 

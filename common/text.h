@@ -16,7 +16,7 @@ struct str text_unmarked(struct str s);
 /* Does s begin with a UTF-16 byte-order mark? */
 bool text_is_utf16(struct str s);
 /* Appends s as UTF-8 without a byte-order mark. Text that is not UTF-16 is otherwise copied
- * unchanged. Returns 0, -EINVAL for an incomplete UTF-16 character, -ENOMEM or -ENOBUFS. */
+ * unchanged. Returns 0, -EINVAL for an incomplete UTF-16 character or -ENOBUFS. */
 int text_to_utf8(struct str s, struct buf *out, struct err *e);
 
 #endif

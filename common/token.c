@@ -406,11 +406,7 @@ int token_table_add(struct token_table *t, const struct token *token, struct err
     }
     if (t->len == t->cap) {
         size_t cap = t->cap == 0 ? 8 : t->cap * 2;
-        struct token *items = mem_realloc(t->items, cap * sizeof(*items));
-        if (items == NULL) {
-            return err_set(e, -ENOMEM, "cannot read the tokens");
-        }
-        t->items = items;
+        t->items = mem_realloc(t->items, cap * sizeof(*t->items));
         t->cap = cap;
     }
     t->items[t->len++] = *token;
@@ -430,9 +426,6 @@ int token_table_parse(const char *name, struct str text, struct token_table **re
         return err_say(e, -EINVAL, "%s: the file is UTF-16: save it as UTF-8", name);
     }
     table = mem_zalloc(sizeof(*table));
-    if (table == NULL) {
-        return err_set(e, -ENOMEM, "cannot read %s", name);
-    }
     text = text_unmarked(text);
     while (str_split(&text, '\n', &line)) {
         number++;

@@ -115,8 +115,8 @@ const char *token_tenant_reserved(const char *prefix, const char *shared);
 
 struct token_table;
 
-/* Parses a token file; `name` is used in messages ("FILE:LINE: what is wrong"). Returns 0, -EINVAL,
- * -E2BIG or -ENOMEM. An empty file gives a table without tokens. */
+/* Parses a token file; `name` is used in messages ("FILE:LINE: what is wrong"). Returns 0, -EINVAL
+ * or -E2BIG. An empty file gives a table without tokens. */
 int token_table_parse(const char *name, struct str text, struct token_table **ret, struct err *e);
 struct token_table *token_table_free(struct token_table *t); /* NULL is fine; returns NULL */
 size_t token_table_len(const struct token_table *t);
@@ -129,10 +129,10 @@ const struct token *token_table_find(const struct token_table *t,
 bool token_expired(const struct token *t, int64_t now_us);
 /* Parses one line of a token file. Fails with -EINVAL and a message. */
 int token_line_parse(struct str line, struct token *ret, struct err *e);
-/* Returns an empty table, or NULL when out of memory. */
+/* Returns an empty table, or */
 struct token_table *token_table_new(void);
-/* Adds a copy of the token. Returns 0, -EEXIST if its name or hash is already in the table, -E2BIG
- * or -ENOMEM. */
+/* Adds a copy of the token. Returns 0, -EEXIST if its name or hash is already in the table or
+ * -E2BIG. */
 int token_table_add(struct token_table *t, const struct token *token, struct err *e);
 /* Returns the token with this name, or NULL. The pointer is valid until the table changes. */
 const struct token *token_table_named(const struct token_table *t, struct str name);

@@ -175,7 +175,7 @@ void api_abort(struct api_call *c);
 
 /* -- uv_api_answer.c -- */
 
-/* Sends and releases body. If the buffer ran out of memory, it sends a 500 instead. */
+/* Sends and releases body. If the buffer has overflowed, it sends a 500 instead. */
 void api_send_json(struct api_call *c, int status, struct buf *body);
 void api_send_text(struct api_call *c, int status, const char *type, struct str text);
 /* Call this before sending a run's output or files. If the run has not succeeded, and the request
@@ -429,7 +429,7 @@ typedef void api_accepted_fn(struct api_call *c, const struct run *run, bool rep
  * request_hash comes from api_request_keyed(). */
 void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn);
 /* Combines a request's hash with its idempotency key, so that only someone with the key can compute
- * the result. -ENOMEM. */
+ * the result. */
 int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32]);
 /* uv_api_invoke.c */
 /* Turns c->param from a Lambda function's name or ARN into the job's name, and sets c->second to

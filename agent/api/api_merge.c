@@ -1,7 +1,6 @@
 /* Merges the JSON responses of several nodes. */
 #include "agent/api/api_merge.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -97,12 +96,12 @@ static const struct json *greatest(const struct json **heads, size_t n, size_t *
     return best;
 }
 
-/* Returns an array with the first element of each part's list, or NULL if memory runs out. */
+/* Returns an array with the first element of each part's list. */
 static const struct json **create_heads(const char *key, const struct api_part *parts, size_t n)
 {
     const struct json **heads = mem_calloc(n + 1, sizeof(const struct json *));
 
-    for (size_t i = 0; heads != NULL && i < n; i++) {
+    for (size_t i = 0; i < n; i++) {
         heads[i] = json_first(parts[i].root, key);
     }
     return heads;
@@ -134,24 +133,21 @@ static bool newest_write(struct json_w *w, const char *key, const struct api_par
 
     *ret_last = (struct str){ NULL, 0 };
     json_kv_arr(w, key);
-    for (size_t i = 0; heads != NULL && i < limit && (v = take_newest(heads, n)) != NULL; i++) {
+    for (size_t i = 0; i < limit && (v = take_newest(heads, n)) != NULL; i++) {
         json_w_value(w, v);
         *ret_last = text_of(v, "id");
     }
-    bool more = heads == NULL || take_newest(heads, n) != NULL;
+    bool more = take_newest(heads, n) != NULL;
     json_w_end(w);
     mem_free(heads);
     return more;
 }
 
-int api_merge_rank_ends(const char *key, const struct api_part *parts, size_t n, size_t limit,
-                        size_t *ranks)
+void api_merge_rank_ends(const char *key, const struct api_part *parts, size_t n, size_t limit,
+                         size_t *ranks)
 {
     const struct json **heads = create_heads(key, parts, n);
 
-    if (heads == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i < n; i++) {
         ranks[i] = heads[i] != NULL ? 1 : 0;
     }
@@ -164,7 +160,6 @@ int api_merge_rank_ends(const char *key, const struct api_part *parts, size_t n,
         ranks[i] = heads[i] != NULL ? 0 : ranks[i];
     }
     mem_free(heads);
-    return 0;
 }
 
 /* ---- runs ---- */
@@ -220,7 +215,7 @@ static void write_lists(struct json_w *w, const char *key, const struct api_part
                         size_t limit)
 {
     AUTO_MEM struct api_part *pages = mem_calloc(n, sizeof *pages);
-    const struct json *own = pages != NULL ? json_get(parts[0].root, key) : NULL;
+    const struct json *own = json_get(parts[0].root, key);
 
     json_kv_obj(w, key);
     for (const struct json *list = own != NULL ? own->child : NULL; list != NULL;
@@ -310,7 +305,7 @@ static void object_write(struct json_w *w, const char *key, const struct api_par
     const struct json **rows = mem_calloc(n + 1, sizeof(const struct json *));
     size_t len = 0;
 
-    for (size_t i = 0; rows != NULL && i < n; i++) {
+    for (size_t i = 0; i < n; i++) {
         const struct json *v = json_get(parts[i].root, key);
         if (v != NULL && v->type == JSON_OBJECT) {
             rows[len++] = v;
@@ -393,18 +388,14 @@ static void jobs_write(struct json_w *w, const struct api_part *parts, size_t n)
         total += jobs != NULL && jobs->type == JSON_ARRAY ? jobs->count : 0;
     }
     json_kv_arr(w, "jobs");
-    if (g != NULL) {
-        map_init(&g->names, JOBS_MAX, 1, 2);
-        g->rows = mem_calloc(total + 1, sizeof(*g->rows));
-        g->list = mem_calloc(total + 1, sizeof(const struct json *));
-        if (g->rows != NULL && g->list != NULL) {
-            jobs_group(g, parts, n);
-            groups_write(w, g);
-        }
-        map_release(&g->names);
-        mem_free(g->rows);
-        mem_free(g->list);
-    }
+    map_init(&g->names, JOBS_MAX, 1, 2);
+    g->rows = mem_calloc(total + 1, sizeof(*g->rows));
+    g->list = mem_calloc(total + 1, sizeof(const struct json *));
+    jobs_group(g, parts, n);
+    groups_write(w, g);
+    map_release(&g->names);
+    mem_free(g->rows);
+    mem_free(g->list);
     mem_free(g);
     json_w_end(w);
 }

@@ -62,9 +62,9 @@ extern const struct json_limits api_merge_limits;
 void api_merge(struct buf *out, enum api_merge how, const char *key, const struct api_part *parts,
                size_t n, size_t limit);
 /* Sets ranks[i] to the position, from 1, of part i's last element in the merged list of the newest.
- * It is 0 if the part has no element, or one beyond `limit`. Returns 0 or -ENOMEM. */
-int api_merge_rank_ends(const char *key, const struct api_part *parts, size_t n, size_t limit,
-                        size_t *ranks);
+ * It is 0 if the part has no element, or one beyond `limit`. */
+void api_merge_rank_ends(const char *key, const struct api_part *parts, size_t n, size_t limit,
+                         size_t *ranks);
 /* For API_MERGE_LISTS: copies the parts to `pages`, each with its page `name` as the root. */
 void api_merge_select_list(const char *key, const char *name, const struct api_part *parts,
                            size_t n, struct api_part *pages);

@@ -68,7 +68,7 @@ static size_t add_entries(struct entry *all, size_t len, const struct json *root
     return len;
 }
 
-/* Returns a list of the members that did not answer, or NULL if memory runs out. Missing nodes are
+/* Returns a list of the members that did not answer, or NULL if it is too long. Missing nodes are
  * in this node's own list already, except in a tenant's. */
 static struct json_doc *list_silent(const struct api_part *parts, size_t n, int64_t now_us)
 {
@@ -136,8 +136,8 @@ void api_merge_problems(struct json_w *w, const struct api_part *parts, size_t n
 
     json_kv_time(w, "at", sink.now_us);
     json_kv_arr(w, "problems");
-    if (all == NULL || !write_entries(w, all, collect_entries(all, silent, parts, n)) ||
-        silent == NULL || parts[0].root == NULL) {
+    if (!write_entries(w, all, collect_entries(all, silent, parts, n)) || silent == NULL ||
+        parts[0].root == NULL) {
         problem_report_cut(&sink);
     }
     json_w_end(w);

@@ -1,8 +1,6 @@
 /* Plans the rounds in which the members are asked for their shares of a list (api_shares.h). */
 #include "agent/api/api_shares.h"
 
-#include <errno.h>
-
 #include "common/http1.h"
 #include "common/mem.h"
 
@@ -65,15 +63,13 @@ static bool has_more(const struct json *page)
  * rank holds up the list, and the list is exact up to that rank. So this member is asked for the
  * fraction of the remainder that it has had so far. If that is all, the others may not be needed,
  * and wait for the next round. */
-static int plan_list(const char *key, const struct api_part *parts, size_t n, size_t limit,
-                     unsigned rounds, size_t *extra)
+static void plan_list(const char *key, const struct api_part *parts, size_t n, size_t limit,
+                      unsigned rounds, size_t *extra)
 {
     AUTO_MEM size_t *ranks = mem_calloc(n, sizeof *ranks);
     size_t first = 0;
 
-    if (ranks == NULL || api_merge_rank_ends(key, parts, n, limit, ranks) != 0) {
-        return -ENOMEM;
-    }
+    api_merge_rank_ends(key, parts, n, limit, ranks);
     for (size_t i = 0; i < n; i++) {
         const bool is_used_up =
             i != 0 && parts[i].whole && has_more(parts[i].root) && ranks[i] != 0;
@@ -81,7 +77,7 @@ static int plan_list(const char *key, const struct api_part *parts, size_t n, si
         first = extra[i] > extra[first] ? i : first;
     }
     if (first == 0 || rounds + 1 == API_SHARES_ROUNDS) {
-        return 0;
+        return;
     }
     const bool has_all = ranks[first] > 1 && ranks[first] == count_elements(parts[first].root, key);
     for (size_t i = 1; i < n; i++) {
@@ -93,26 +89,20 @@ static int plan_list(const char *key, const struct api_part *parts, size_t n, si
             extra[i] = has_all ? 0 : choose_smaller(extra[i], sent);
         }
     }
-    return 0;
 }
 
 /* Plans each list of API_MERGE_LISTS by itself. A member's request names only the lists that it
  * has used up, each with its own limit. */
-static int plan_lists(const struct api_shares_args *a, const struct api_part *parts, size_t n,
-                      unsigned rounds, size_t *extra, struct buf *targets)
+static void plan_lists(const struct api_shares_args *a, const struct api_part *parts, size_t n,
+                       unsigned rounds, size_t *extra, struct buf *targets)
 {
     AUTO_MEM struct api_part *pages = mem_calloc(n, sizeof *pages);
     const struct json *own = json_get(parts[0].root, a->key);
 
     for (const struct json *list = own != NULL ? own->child : NULL; list != NULL;
          list = list->next) {
-        if (pages == NULL) {
-            return -ENOMEM;
-        }
         api_merge_select_list(a->key, list->key.p, parts, n, pages);
-        if (plan_list("runs", pages, n, a->limit, rounds, extra) != 0) {
-            return -ENOMEM;
-        }
+        plan_list("runs", pages, n, a->limit, rounds, extra);
         for (size_t i = 0; i < n; i++) {
             if (extra[i] == 0) {
                 continue;
@@ -125,24 +115,21 @@ static int plan_lists(const struct api_shares_args *a, const struct api_part *pa
                            count_elements(pages[i].root, "runs") + extra[i]);
         }
     }
-    return 0;
 }
 
-int api_shares_plan_round(const struct api_shares_args *a, const struct api_part *parts, size_t n,
-                          unsigned rounds, struct buf *targets)
+void api_shares_plan_round(const struct api_shares_args *a, const struct api_part *parts, size_t n,
+                           unsigned rounds, struct buf *targets)
 {
     if (rounds >= API_SHARES_ROUNDS) {
-        return 0;
+        return;
     }
     AUTO_MEM size_t *extra = mem_calloc(n, sizeof *extra);
-    if (extra == NULL) {
-        return -ENOMEM;
-    }
     if (a->how == API_MERGE_LISTS) {
-        return plan_lists(a, parts, n, rounds, extra, targets);
+        plan_lists(a, parts, n, rounds, extra, targets);
+        return;
     }
-    const int rc = plan_list(a->key, parts, n, a->limit, rounds, extra);
-    for (size_t i = 0; rc == 0 && i < n; i++) {
+    plan_list(a->key, parts, n, a->limit, rounds, extra);
+    for (size_t i = 0; i < n; i++) {
         if (extra[i] != 0 && a->how == API_MERGE_RUNS) {
             write_target(&targets[i], a->target, extra[i], "limit after counts");
             (void)buf_addf(&targets[i], "&after=%.*s", STR_ARG(json_slice(parts[i].root, "next")));
@@ -151,7 +138,6 @@ int api_shares_plan_round(const struct api_shares_args *a, const struct api_part
                          "limit");
         }
     }
-    return rc;
 }
 
 static void write_elements(struct json_w *w, const struct json *page, const char *key)

@@ -25,9 +25,9 @@ bool api_shares_are_used(const struct api_shares_args *a);
 /* Writes into the empty `out` the target of the first round, in which `nodes` nodes take part. */
 void api_shares_write_first_target(struct buf *out, const struct api_shares_args *a, size_t nodes);
 /* Plans the next round after `rounds` rounds. Appends to targets[i], which is empty, the request
- * for part i if that member must be asked again. Returns 0 or -ENOMEM. */
-int api_shares_plan_round(const struct api_shares_args *a, const struct api_part *parts, size_t n,
-                          unsigned rounds, struct buf *targets);
+ * for part i if that member must be asked again. */
+void api_shares_plan_round(const struct api_shares_args *a, const struct api_part *parts, size_t n,
+                           unsigned rounds, struct buf *targets);
 /* Appends the document that stands for two responses of one member. */
 void api_shares_join_responses(struct buf *out, const struct api_shares_args *a,
                                const struct json *earlier, const struct json *later);

@@ -234,8 +234,7 @@ int api_tenant_check(const struct api_tenant *t, const struct job *job,
         check_triggers(&c, triggers);
     }
     const int rc = job->callbacks != NULL ? check_callbacks(&c, job->callbacks) : 0;
-    return rc == 0 ? job_problems_say(problems, e)
-                   : err_set(e, -ENOMEM, "cannot check the document");
+    return rc == 0 ? job_problems_say(problems, e) : err_set(e, rc, "cannot check the document");
 }
 
 /* ---- filtering responses ---- */
@@ -246,7 +245,7 @@ static const struct json *answer_read(struct str text, struct json_doc **ret_doc
     const struct json_limits limits = { .nodes_max = 2 * 1024 * 1024, .keep_numbers = true };
 
     if (json_parse(text.p, text.n, &limits, ret_doc, NULL) != 0) {
-        (void)buf_reserve(out, SIZE_MAX / 2);
+        out->error = -ENOBUFS;
         return NULL;
     }
     return json_root(*ret_doc);

@@ -30,7 +30,7 @@ struct api_tenant {
 bool api_tenant_has_image(const struct api_tenant *t, struct str repository);
 /* Adds a problem for everything in a parsed job document that is not the tenant's, or that gives
  * power over the host. `triggers` are the document's, or NULL. Returns 0, -EINVAL with the first
- * problem in e, or -ENOMEM. */
+ * problem in e. */
 int api_tenant_check(const struct api_tenant *t, const struct job *job,
                      const struct trigger_set *triggers, struct job_problems *problems,
                      struct err *e);

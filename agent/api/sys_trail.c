@@ -284,9 +284,6 @@ static int read_at_cursor(int dir, struct api_trail_cursor *at, struct buf *out)
         return errno == ENOENT ? 0 : -errno;
     }
     AUTO_MEM char *text = mem_alloc(TEXT_MAX);
-    if (text == NULL) {
-        return -ENOMEM;
-    }
     const ssize_t got = pread(fd, text, TEXT_MAX, (off_t)at->moved);
     if (got <= 0) {
         return got < 0 ? -errno : 0;
@@ -351,18 +348,15 @@ static void found_release(struct found *f)
     mem_free(f->v);
 }
 
-static int found_add(struct found *f, struct ulid id, struct str line)
+static void found_add(struct found *f, struct ulid id, struct str line)
 {
     /* A chunk that was sent again has left its records twice. */
     for (size_t i = f->len; i > 0 && ulid_cmp(f->v[i - 1].id, id) <= 0; i--) {
         if (ulid_eq(f->v[i - 1].id, id)) {
-            return 0;
+            return;
         }
     }
     char *copy = mem_strndup(line.p, line.n);
-    if (copy == NULL) {
-        return -ENOMEM;
-    }
     if (f->len == f->cap) {
         mem_free(f->v[--f->len].line);
     }
@@ -371,7 +365,6 @@ static int found_add(struct found *f, struct ulid id, struct str line)
         f->v[at] = f->v[at - 1];
     }
     f->v[at] = (struct hit){ id, copy };
-    return 0;
 }
 
 static bool is_too_old(const struct api_audit_filter *filter, const struct found *f, struct ulid id)
@@ -382,11 +375,9 @@ static bool is_too_old(const struct api_audit_filter *filter, const struct found
 
 /* Searches from the last line backwards. A record that a full disk cut short has no newline, so
  * only the last record on a line is used. */
-static int search_text(struct str text, const struct api_audit_filter *filter, struct found *f)
+static void search_text(struct str text, const struct api_audit_filter *filter, struct found *f)
 {
-    int rc = 0;
-
-    while (rc == 0 && text.n != 0) {
+    while (text.n != 0) {
         const ptrdiff_t at = str_rfind(text, '\n');
         struct str line = str_slice(text, (size_t)(at + 1), text.n);
         const char *last = line.n != 0 ? memmem(line.p + 1, line.n - 1, "{\"id\":", 6) : NULL;
@@ -396,10 +387,9 @@ static int search_text(struct str text, const struct api_audit_filter *filter, s
         if (api_audit_id(line, &id) && !is_too_old(filter, f, id) &&
             (ulid_is_zero(filter->before) || ulid_cmp(id, filter->before) < 0) &&
             api_audit_matches(filter, line)) {
-            rc = found_add(f, id, line);
+            found_add(f, id, line);
         }
     }
-    return rc;
 }
 
 int api_trail_search(int dir, const struct api_audit_filter *f, struct buf *out)
@@ -408,7 +398,7 @@ int api_trail_search(int dir, const struct api_audit_filter *f, struct buf *out)
     __attribute__((cleanup(found_release))) struct found found = {
         .v = mem_calloc(f->limit + 1, sizeof *found.v), .cap = f->limit + 1
     };
-    int rc = found.v != NULL ? listing_read(dir, &l) : -ENOMEM;
+    int rc = listing_read(dir, &l);
     struct json_w w;
 
     for (int i = l.len - 1; rc == 0 && i >= 0; i--) {
@@ -417,7 +407,10 @@ int api_trail_search(int dir, const struct api_audit_filter *f, struct buf *out)
         if (ulid_parse(str_of(strchr(l.v[i]->d_name, '+') + 1), &last) != 0 ||
             !is_too_old(f, &found, last)) {
             rc = sys_read_file(dir, l.v[i]->d_name, FILE_MAX, &text, NULL);
-            rc = rc == 0 ? search_text(buf_str(&text), f, &found) : rc == -ENOENT ? 0 : rc;
+            if (rc == 0) {
+                search_text(buf_str(&text), f, &found);
+            }
+            rc = rc == -ENOENT ? 0 : rc;
         }
     }
     json_w_begin(&w, out);

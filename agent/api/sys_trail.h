@@ -22,7 +22,7 @@ struct api_trail {
 
 /* Appends the record. Returns how many old files were dropped to keep to bytes_max, or -Exxx. */
 int api_trail_append(struct api_trail *t, uint64_t bytes_max, const struct api_audit_record *r);
-/* Keeps the record in memory, without touching the disk. Returns 0, -ENOBUFS or -ENOMEM. */
+/* Keeps the record in memory, without touching the disk. Returns 0 or -ENOBUFS. */
 int api_trail_hold(struct api_trail *t, const struct api_audit_record *r);
 /* Appends the held records, and forgets them also if that fails. Returns like api_trail_append().
  */

@@ -1,6 +1,5 @@
 /* The dispatcher: authorizes each request and calls its handler. Also starts and closes the
  * server. */
-#include <errno.h>
 #include <stdio.h>
 
 #include "agent/api/api_internal.h"
@@ -34,9 +33,6 @@ static void call_release(void *arg)
 static struct api_call *call_new(struct api *a, struct http_req *req)
 {
     struct api_call *c = scope_open(&a->scope, sizeof(*c), call_release);
-    if (c == NULL) {
-        return NULL;
-    }
     c->api = a;
     c->req = req;
     c->head = http_req_head(req);
@@ -233,11 +229,6 @@ void api_request(struct api *a, struct http_req *req, const struct api_socket *s
 {
     struct api_match m;
     struct api_call *c = call_new(a, req);
-    if (c == NULL) {
-        http_res_header(req, "Retry-After", "1");
-        http_res_send(req, 503, NULL, NULL, 0);
-        return;
-    }
     c->socket = socket;
     const enum api_found found = api_route_find(c->head->method, c->head->path, &m);
     if (!api_local_user_may(c, m.route) || !api_unwrap_forwarded(c)) {
@@ -332,11 +323,6 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e)
     const struct settings_http *http = &opt->node->settings.http;
     struct api *a = mem_zalloc(sizeof(*a));
     uint64_t salt = 0;
-    if (a == NULL) {
-        (void)fd_close(opt->listen_fd);
-        (void)token_table_free(opt->tokens);
-        return err_set(e, -ENOMEM, "cannot start the API");
-    }
     a->opt = *opt;
     a->refused_limit = (struct log_limit){ .period_ms = 10000, .burst = 20 };
     a->node = opt->node;

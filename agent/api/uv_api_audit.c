@@ -301,9 +301,6 @@ void api_audit_take_chunk(struct api_call *c, struct str chunk)
         return;
     }
     struct chunk_sync *s = api_state_new(c, sizeof *s, release_chunk);
-    if (s == NULL) {
-        return;
-    }
     *s = (struct chunk_sync){ .dir = a->trail.dir, .file = -1 };
     s->rc = api_trail_add_chunk(&a->trail, a->node->settings.audit.max_bytes, chunk,
                                 api_audit_make_id(a, sys_wall_us()), &s->file);

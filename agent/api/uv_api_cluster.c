@@ -83,7 +83,7 @@ static struct api_part parse_part(struct part *p)
                               .missing = p->missing };
 }
 
-/* Returns the number of members that are asked again, or -ENOMEM. */
+/* Returns the number of members that are asked again. */
 static int plan_follow_ups(struct scatter *s, const struct api_part *parts)
 {
     const struct api_shares_args list = describe_list(s->call);
@@ -92,9 +92,8 @@ static int plan_follow_ups(struct scatter *s, const struct api_part *parts)
     for (size_t i = 0; i < s->n; i++) {
         buf_reset(&s->follow_ups[i]);
     }
-    if (api_shares_are_used(&list) &&
-        api_shares_plan_round(&list, parts, s->n, ++s->rounds, s->follow_ups) != 0) {
-        return -ENOMEM;
+    if (api_shares_are_used(&list)) {
+        api_shares_plan_round(&list, parts, s->n, ++s->rounds, s->follow_ups);
     }
     for (size_t i = 0; i < s->n; i++) {
         if (s->follow_ups[i].len != 0 || buf_error(&s->follow_ups[i]) != 0) {
@@ -115,15 +114,10 @@ static void scatter_send(void *arg, const struct cluster_tally *tally)
     AUTO_MEM struct api_part *parts = mem_calloc(s->n, sizeof(*parts));
     AUTO_BUF struct buf out = BUF_INIT(API_JSON_MAX);
 
-    for (size_t i = 0; parts != NULL && i < s->n; i++) {
+    for (size_t i = 0; i < s->n; i++) {
         parts[i] = parse_part(&s->parts[i]);
     }
-    const int follow_ups = parts != NULL ? plan_follow_ups(s, parts) : -ENOMEM;
-    if (follow_ups < 0) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return;
-    }
-    if (follow_ups > 0) {
+    if (plan_follow_ups(s, parts) > 0) {
         ask_members(s);
         return;
     }
@@ -228,9 +222,6 @@ static struct http_call *create_member_call(void *arg, const struct member *m,
     struct http_call *up =
         http_call_new(peer_get_stream_client(c->api->node), &to,
                       s->gather.fn != NULL ? "GET" : c->route->method, target, PART_MAX, events);
-    if (up == NULL) {
-        return NULL;
-    }
     struct str auth = http1_header(c->head, "Authorization");
     if (c->has_jwt) {
         api_login_forward(c, up);
@@ -393,9 +384,6 @@ static void scatter_fill(struct api_call *c, struct str own,
     size_t members = member_count(n) + absent_count(c);
     const size_t node_bytes = sizeof(struct part) + sizeof(struct buf);
     struct scatter *s = api_state_new(c, sizeof(*s) + (members + 1) * node_bytes, scatter_release);
-    if (s == NULL) {
-        return;
-    }
     s->follow_ups = (struct buf *)(void *)&s->parts[members + 1];
     s->call = c;
     (void)str_copy(s->target, sizeof s->target, target != NULL ? str_of(target) : c->head->target);

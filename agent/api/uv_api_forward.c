@@ -298,10 +298,11 @@ static struct http_call *create_call(struct forward *f, const struct member *m)
 
     if (buf_error(&f->unsent) != 0 || str_copy(method, sizeof method, head->method) != 0 ||
         str_copy(target, sizeof target, head->target) != 0 ||
-        !peer_find_address(c->api->node, str_of(m->name), &to) ||
-        (c->api->forwarder == NULL &&
-         http_client_start(c->api->loop, &options, &c->api->forwarder, NULL) != 0)) {
+        !peer_find_address(c->api->node, str_of(m->name), &to)) {
         return NULL;
+    }
+    if (c->api->forwarder == NULL) {
+        c->api->forwarder = http_client_start(c->api->loop, &options);
     }
     return http_call_new(c->api->forwarder, &to, method, target, UINT64_MAX, &events);
 }

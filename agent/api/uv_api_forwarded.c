@@ -81,10 +81,6 @@ bool api_unwrap_forwarded(struct api_call *c)
     }
     struct client_request *r =
         scope_alloc(scope_of(c), sizeof *r + c->head->headers_len * sizeof r->headers[0], NULL);
-    if (r == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return false;
-    }
     if (run.p != NULL && parse_socket(run, &r->socket) != 0) {
         api_fail(c, 400, "bad_request", API_CLIENT_RUN_HEADER " is not valid");
         return false;

@@ -85,11 +85,8 @@ bool api_iron_may(struct api_call *c, struct str document)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
-    const int rc =
-        c->caller.prefix[0] != '\0' ? json_parse(document.p, document.n, NULL, &doc, NULL) : 0;
-    if (rc == -ENOMEM) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return false;
+    if (c->caller.prefix[0] != '\0') {
+        (void)json_parse(document.p, document.n, NULL, &doc, NULL);
     }
     const struct json *iron = doc != NULL ? json_get(json_root(doc), "iron") : NULL;
     if (iron != NULL && iron->type == JSON_OBJECT &&

@@ -199,11 +199,6 @@ static void get_document(struct fetch *f)
         http_call_new(f->http, &to, "GET", f->address.path, JWKS_TEXT_MAX, &events);
 
     buf_reset(&f->body);
-    if (call == NULL) {
-        (void)err_set(&f->error, -ENOMEM, "cannot send a request");
-        scope_defer_post(scope_of(f), &f->end, end_fetch, f);
-        return;
-    }
     http_call_deadline(call, REQUEST_MS);
     http_call_send(call);
 }
@@ -237,11 +232,11 @@ static void on_authorities(void *arg)
                                                  .outbound = &a->node->settings.outbound };
 
     f->error = f->authorities->error;
-    if (f->authorities->tls == NULL ||
-        http_client_start(a->loop, &options, &f->http, &f->error) != 0) {
+    if (f->authorities->tls == NULL) {
         end_fetch(f);
         return;
     }
+    f->http = http_client_start(a->loop, &options);
     scope_hold(scope_of(f));
     scope_hook_add(scope_of(f), &f->close_http, close_http, f);
     get_document(f);
@@ -268,16 +263,8 @@ static void start_fetch(void *arg)
         return;
     }
     struct fetch *f = scope_open(scope_of(issuer), sizeof *f, release_fetch);
-    if (f != NULL) {
-        buf_init(&f->body, JWKS_TEXT_MAX + 1);
-        f->authorities = scope_alloc(scope_of(f), sizeof *f->authorities, release_authorities);
-    }
-    if (f == NULL || f->authorities == NULL) {
-        (void)scope_end(f != NULL ? scope_of(f) : NULL);
-        (void)err_set(&issuer->trouble, -ENOMEM, "cannot begin");
-        schedule_fetch(issuer);
-        return;
-    }
+    buf_init(&f->body, JWKS_TEXT_MAX + 1);
+    f->authorities = scope_alloc(scope_of(f), sizeof *f->authorities, release_authorities);
     f->issuer = issuer;
     issuer->fetch = f;
     (void)login_locate_configuration(str_of(issuer->url), &f->address);
@@ -343,26 +330,20 @@ static void stop_reporting(void *node)
     ((struct node *)node)->api_problems.report = NULL;
 }
 
-/* Returns NULL when out of memory. */
 static struct api_issuer *add_issuer(struct api *a, const struct login_issuer *line)
 {
     if (a->issuers == NULL) {
         a->issuers = scope_open(&a->scope, sizeof *a->issuers, NULL);
-        if (a->issuers == NULL) {
-            return NULL;
-        }
         list_init(&a->issuers->items);
         a->node->api_problems = (struct node_api_problems){ report_problems, a->issuers };
         scope_hook_add(scope_of(a->issuers), &a->issuers->ended, stop_reporting, a->node);
     }
     struct api_issuer *issuer = scope_open(scope_of(a->issuers), sizeof *issuer, release_issuer);
-    if (issuer != NULL) {
-        issuer->api = a;
-        (void)str_copy(issuer->name, sizeof issuer->name, line->name);
-        (void)str_copy(issuer->url, sizeof issuer->url, line->url);
-        (void)str_copy(issuer->ca_file, sizeof issuer->ca_file, line->ca_file);
-        list_push_back(&a->issuers->items, &issuer->link);
-    }
+    issuer->api = a;
+    (void)str_copy(issuer->name, sizeof issuer->name, line->name);
+    (void)str_copy(issuer->url, sizeof issuer->url, line->url);
+    (void)str_copy(issuer->ca_file, sizeof issuer->ca_file, line->ca_file);
+    list_push_back(&a->issuers->items, &issuer->link);
     return issuer;
 }
 
@@ -388,11 +369,7 @@ void api_issuers_update(struct api *a)
     for (struct login_issuer line; login_next_issuer(&lines, &line);) {
         struct api_issuer *issuer = find_issuer(a, line.name);
         issuer = issuer != NULL ? issuer : add_issuer(a, &line);
-        if (issuer == NULL) {
-            log_error("cannot set up the issuer '%.*s': out of memory", STR_ARG(line.name));
-        } else {
-            start_fetch(issuer);
-        }
+        start_fetch(issuer);
     }
 }
 

@@ -231,9 +231,6 @@ static void file_take(struct api_call *c, struct str from, bool copy)
     struct put *p = api_state_new(c, sizeof(*p), NULL);
     struct err e;
     uint64_t attempt = 0;
-    if (p == NULL) {
-        return;
-    }
     (void)str_copy(p->from, sizeof(p->from), from);
     if (!api_param_run(c, &p->id)) {
         return;

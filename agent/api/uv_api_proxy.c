@@ -189,14 +189,14 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     events.arg = p;
     events.scope = c->scope;
     (void)text_of(c->head->method, text, sizeof(text));
-    if (str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/' ||
-        (p->up = http_call_new(peer_get_stream_client(c->api->node), to, text, target, UINT64_MAX,
-                               &events)) == NULL) {
+    if (str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/') {
         /* Pool: no tenant can use up the outgoing calls, because each request has at most one, and
          * open requests are limited per token prefix. */
         api_fail(c, 503, "queue_full", "the request cannot be forwarded to the other node");
         return;
     }
+    p->up =
+        http_call_new(peer_get_stream_client(c->api->node), to, text, target, UINT64_MAX, &events);
     for (size_t i = 0; i < ARRAY_LEN(request_headers); i++) {
         const char *v = text_of(http1_header(c->head, request_headers[i]), text, sizeof(text));
         if (v != NULL && (has_token || !str_among(str_of(request_headers[i]),
@@ -247,9 +247,6 @@ void api_proxy_instead(struct api_call *c, const char *node, const char *const *
         return;
     }
     struct proxy *p = api_state_new(c, sizeof(*p), NULL);
-    if (p == NULL) {
-        return;
-    }
     p->call = c;
     (void)str_copy(p->node, sizeof(p->node), str_of(node));
     c->on_stop = proxy_stop;
@@ -312,12 +309,11 @@ void api_proxy_reply(struct api_call *c, struct str node, const char *target,
                                              .arg = p,
                                              .scope = c->scope };
     struct http_target to;
-    if (p == NULL || !peer_find_address(n, node, &to) ||
-        (p->up = http_call_new(peer_get_stream_client(n), &to, "GET", target, UINT64_MAX,
-                               &events)) == NULL) {
+    if (!peer_find_address(n, node, &to)) {
         on_refused(c);
         return;
     }
+    p->up = http_call_new(peer_get_stream_client(n), &to, "GET", target, UINT64_MAX, &events);
     p->call = c;
     p->on_refused = on_refused;
     (void)str_copy(p->node, sizeof(p->node), node);

@@ -93,11 +93,9 @@ void api_reply_send(struct api_call *c, const struct run *run, bool replayed,
         return;
     }
     struct replay *r = api_state_new(c, sizeof *r, NULL);
-    if (r != NULL) {
-        *r = (struct replay){ *run, *reply, loop_now_ms(c->api->loop) };
-        c->on_stop = on_stop;
-        runs_find_node_of_run(c->api->node, run->id, on_located, c);
-    }
+    *r = (struct replay){ *run, *reply, loop_now_ms(c->api->loop) };
+    c->on_stop = on_stop;
+    runs_find_node_of_run(c->api->node, run->id, on_located, c);
 }
 
 /* ---- on the run's owner ---- */
@@ -126,7 +124,7 @@ void api_reply_serve(struct api_call *c)
     uint64_t form = 0;
     struct ulid id;
 
-    if (reply == NULL || !api_param_run(c, &id)) {
+    if (!api_param_run(c, &id)) {
         return;
     }
     if (api_query_u64(query, "form", 0, API_REPLY_FUNCTION_URL, 0, &form, NULL) != 0 ||

@@ -158,7 +158,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     } else if (error == NULL && was_started_by(run, c->socket->job)) {
         serve_run(c, run);
     } else if (error == NULL && run_is_step(run) && is_route_open_for_steps(c->route)) {
-        c->step = base_alloc(scope_of(c), sizeof *c->step, NULL);
+        c->step = scope_alloc(scope_of(c), sizeof *c->step, NULL);
         *c->step = *run;
         runs_get_record_from_any_node(c->api->node, run_get_pipeline(run), on_root_read, c);
     } else {
@@ -261,11 +261,6 @@ static void began(void *arg, const struct executor_sandbox *sandbox, int fd)
     struct api *a = arg;
     struct api_socket *s = mem_zalloc(sizeof *s);
 
-    if (s == NULL) {
-        log_warn("cannot offer the node's API inside a run's sandbox: out of memory");
-        fd_close(fd);
-        return;
-    }
     s->api = a;
     s->fd = fd;
     s->caller.run = sandbox->id;

@@ -79,8 +79,7 @@ void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, bool hash
                                   .on_done = on_received,
                                   .arg = s };
     a->receivers = a->receivers != NULL ? a->receivers : receiver_pool_new(&a->scope);
-    if (s == NULL || a->receivers == NULL ||
-        (hashes && digest_ctx_new(DIGEST_SHA256, &args.hash) != 0)) {
+    if (hashes && digest_ctx_new(DIGEST_SHA256, &args.hash) != 0) {
         api_fail(c, 503, "queue_full", "out of memory");
         return;
     }

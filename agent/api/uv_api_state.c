@@ -47,11 +47,7 @@ void api_state_end(struct api_call *c)
 
 void *api_state_alloc(struct api_call *c, size_t size, scope_fn *release)
 {
-    void *p = c->scope != NULL ? scope_alloc(c->scope, size, release) : NULL;
-    if (p == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
-    }
-    return p;
+    return scope_alloc(c->scope, size, release);
 }
 
 void *api_state_new(struct api_call *c, size_t size, scope_fn *release)

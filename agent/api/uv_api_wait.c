@@ -93,7 +93,7 @@ void api_await_replicated_end(struct api_call *c, const struct run *run,
         send(c, run);
         return;
     }
-    struct held_end *held = base_alloc(scope_of(c), sizeof *held, NULL);
+    struct held_end *held = scope_alloc(scope_of(c), sizeof *held, NULL);
     *held = (struct held_end){ c, send, *run };
     runs_await_replicas(c->api->node, scope_of(c), &run->id, 1, send_held_end, held);
 }

@@ -15,10 +15,6 @@ struct doc *doc_new(struct job *job)
 {
     struct doc *d = mem_zalloc(sizeof *d);
 
-    if (d == NULL) {
-        job_free(job);
-        return NULL;
-    }
     *d = (struct doc){ .refs = 1, .job = job };
     return d;
 }
@@ -80,15 +76,9 @@ void docs_put(struct docs *d, struct str key, struct doc *doc)
         entry_free(d, LIST_ITEM(d->lru.next, struct entry, link));
     }
     struct entry *x = mem_alloc(sizeof *x + key.n);
-    if (x == NULL) {
-        return;
-    }
     x->key_len = key.n;
     memcpy(x->key, key.p, key.n);
-    if (map_add(&d->map, (struct str){ x->key, x->key_len }, x) != 0) {
-        mem_free(x);
-        return;
-    }
+    INSIST(map_add(&d->map, (struct str){ x->key, x->key_len }, x) == 0);
     x->doc = doc_ref(doc);
     list_push_back(&d->lru, &x->link);
 }

@@ -30,8 +30,7 @@ void docs_init(struct docs *d, size_t max, uint64_t k0, uint64_t k1);
 void docs_release(struct docs *d);
 /* Returns a new reference to the cached document, or NULL. */
 struct doc *docs_get(struct docs *d, struct str key);
-/* Caches doc under key, and takes a reference of its own. Out of memory is ignored: the document is
- * then read from the store again later. */
+/* Caches doc under key, and takes a reference of its own. */
 void docs_put(struct docs *d, struct str key, struct doc *doc);
 void docs_drop(struct docs *d, struct str key);
 

@@ -358,9 +358,6 @@ int files_copy_range(int dirfd, int from, uint64_t offset, uint64_t bytes, const
     enum { PIECE = 64 * 1024 };
     AUTO_MEM char *piece = mem_alloc(PIECE);
 
-    if (piece == NULL) {
-        return -ENOMEM;
-    }
     AUTO_FD int out = files_new(dirfd, name);
     int rc = out < 0 ? out : 0;
     for (uint64_t at = 0; rc == 0 && at < bytes; at += PIECE) {

@@ -52,14 +52,10 @@ static int walk_with(struct image_tar *t, int fd, char *piece, entry_fn *fn, voi
 
 static int walk(int fd, entry_fn *fn, void *arg, struct err *e)
 {
-    AUTO_IMAGE_TAR struct image_tar *t = NULL;
-    char *piece = mem_alloc(CHUNK);
-    int rc = piece == NULL || image_tar_new(&t) != 0
-                 ? err_set(e, -ENOMEM, "cannot read the results")
-                 : walk_with(t, fd, piece, fn, arg, e);
+    AUTO_IMAGE_TAR struct image_tar *t = image_tar_new();
+    AUTO_MEM char *piece = mem_alloc(CHUNK);
 
-    mem_free(piece);
-    return rc;
+    return walk_with(t, fd, piece, fn, arg, e);
 }
 
 /* Strips the final slash that a directory's name has in the tar file. */

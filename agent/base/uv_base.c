@@ -1,5 +1,5 @@
-/* Small helpers for all subsystems of a node: allocation that aborts on failure, and struct
- * base_closing for an asynchronous shutdown. */
+/* Small helpers for all subsystems of a node, such as struct base_closing for an asynchronous
+ * shutdown. */
 #include "agent/base/uv_base.h"
 
 #include <stdlib.h>
@@ -14,35 +14,22 @@ void base_out_of_memory(const char *what)
 
 void *base_new(size_t size, const char *what)
 {
-    void *p = mem_zalloc(size);
-
-    if (p == NULL) {
-        base_out_of_memory(what);
-    }
-    return p;
-}
-
-static void *or_die(void *p)
-{
-    if (p == NULL) {
-        base_out_of_memory("an operation");
-    }
-    return p;
+    return mem_zalloc(size);
 }
 
 void *base_open(struct scope *parent, size_t size, scope_fn *release)
 {
-    return or_die(scope_open(parent, size, release));
+    return scope_open(parent, size, release);
 }
 
 void *base_alloc(struct scope *s, size_t size, scope_fn *release)
 {
-    return or_die(scope_alloc(s, size, release));
+    return scope_alloc(s, size, release);
 }
 
 struct scope *base_scope(struct scope *parent)
 {
-    return or_die(scope_new(parent));
+    return scope_new(parent);
 }
 
 bool base_is_self(const struct node *n, struct str name)
@@ -59,7 +46,7 @@ bool base_may_warn(struct node *n)
 
 struct base_closing *base_closing_new(struct node *n, void (*done)(struct node *n))
 {
-    struct base_closing *c = base_new(sizeof *c, "the end");
+    struct base_closing *c = mem_zalloc(sizeof *c);
 
     *c = (struct base_closing){ n, done };
     return c;

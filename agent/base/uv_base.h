@@ -65,7 +65,7 @@ struct node_part {
     void (*job_gone)(struct node *n, const char *name);
     /* Validates a job document, and may rewrite it in an equivalent form. Returns 0; -EINVAL with
      * every mistake in problems and the first in e; -EBUSY if cluster members of an older release
-     * would ignore some of the document; or -ENOMEM. */
+     * would ignore some of the document. */
     int (*check)(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
     void (*run_recovered)(struct node *n,
                           const struct run *run);             /* it was unfinished at a restart */
@@ -194,21 +194,15 @@ struct node {
 
 extern const struct node_part base_part;
 
-/* Logs the failure and aborts. That is safe: accepted runs are in the store and sandboxes keep
- * running, so the next agent process recovers both. */
-_Noreturn void base_out_of_memory(const char *what);
-/* Checks the return code of queueing a request to the store. The only failure is out of memory,
- * which aborts the process. */
+/* Checks the return code of queueing a request to the store, which cannot fail. */
 static inline void base_asked(int rc)
 {
-    if (rc != 0) {
-        base_out_of_memory("a request to the store");
-    }
+    INSIST(rc == 0);
 }
-/* Like mem_zalloc(), but aborts the process when out of memory. */
+/* Logs what has lacked memory, and aborts. */
+_Noreturn void base_out_of_memory(const char *what);
+/* The same as mem_zalloc(), scope_open(), scope_alloc() and scope_new(). */
 void *base_new(size_t size, const char *what);
-/* Like scope_open(), scope_alloc() and scope_new(), but they abort the process when out of memory.
- */
 void *base_open(struct scope *parent, size_t size, scope_fn *release);
 void *base_alloc(struct scope *s, size_t size, scope_fn *release);
 struct scope *base_scope(struct scope *parent);

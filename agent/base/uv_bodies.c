@@ -28,7 +28,7 @@ int bodies_compute_checksum(const struct body *payload, uint32_t *ret)
         return 0;
     }
     AUTO_MEM char *piece = mem_alloc(PIECE);
-    ssize_t n = piece != NULL ? PIECE : -ENOMEM;
+    ssize_t n = PIECE;
     for (uint64_t at = 0; n == PIECE; at += PIECE) {
         n = body_pread(payload, piece, PIECE, at);
         crc = run_add_to_checksum(crc, (struct str){ piece, n > 0 ? (size_t)n : 0 });
@@ -104,8 +104,8 @@ void bodies_begin_verifying_payload(struct scope *scope, const struct run *run,
         body_release(&job.payload);
         return;
     }
-    struct verifying *v = base_open(scope, sizeof *v, NULL);
-    *v = (struct verifying){ base_alloc(scope_of(v), sizeof job, release_verifying_job), fn, arg };
+    struct verifying *v = scope_open(scope, sizeof *v, NULL);
+    *v = (struct verifying){ scope_alloc(scope_of(v), sizeof job, release_verifying_job), fn, arg };
     *v->job = job;
     SCOPE_WORK(&v->job, verify_payload, on_payload_verified, v);
 }

@@ -117,10 +117,10 @@ void feed_event_end(struct node *n)
 
     json_w_end(&v->w);
     v->open = NULL;
-    x->text = buf_error(&v->text) == 0 ? mem_dup(v->text.data, v->text.len) : NULL;
-    if (x->text == NULL) {
-        return; /* out of memory: drop the event; the next one takes its number */
+    if (buf_error(&v->text) != 0) {
+        return; /* too long: drop the event; the next one takes its number */
     }
+    x->text = mem_dup(v->text.data, v->text.len);
     x->len = v->text.len;
     v->bytes += x->len;
     v->next++;
@@ -239,12 +239,10 @@ struct feed_reader *feed_open(struct node *n, void (*fn)(void *arg), void *arg)
     struct feed *v = n->feed;
     struct feed_reader *r = mem_zalloc(sizeof *r);
 
-    if (r != NULL) {
-        (void)warm(v); /* drops the buffered events if they have expired */
-        *r = (struct feed_reader){ .node = n, .fn = fn, .arg = arg, .reported = true };
-        list_push_back(&v->readers, &r->link);
-        v->readers_len++;
-    }
+    (void)warm(v); /* drops the buffered events if they have expired */
+    *r = (struct feed_reader){ .node = n, .fn = fn, .arg = arg, .reported = true };
+    list_push_back(&v->readers, &r->link);
+    v->readers_len++;
     return r;
 }
 
@@ -301,7 +299,7 @@ int feed_next(struct node *n, uint64_t *pos, struct feed_event *ret)
 
 struct feed *feed_new(struct node *n)
 {
-    struct feed *v = base_new(sizeof *v, "the feed of events");
+    struct feed *v = mem_zalloc(sizeof *v);
 
     v->node = n;
     v->start = (uint64_t)sys_wall_us();

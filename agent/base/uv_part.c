@@ -83,9 +83,10 @@ static int start(struct node *n, struct err *e)
     int rc = probe(n, e);
 
     rc = rc == 0 ? dirs_open(n, e) : rc;
-    rc = rc == 0 ? telemetry_metrics_new(0, 0, version_number, version_revision, sys_random_u64(),
-                                         sys_random_u64(), &n->metrics, e)
-                 : rc;
+    if (rc == 0) {
+        n->metrics = telemetry_metrics_new(0, 0, version_number, version_revision, sys_random_u64(),
+                                           sys_random_u64());
+    }
     if (rc != 0) {
         return rc;
     }

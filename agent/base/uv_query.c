@@ -25,7 +25,7 @@ static void query_unlink(void *arg)
 
 struct query *query_new(struct node *n, answer_text_fn *fn, void *arg)
 {
-    struct query *q = base_open(&n->scope, sizeof *q, query_release);
+    struct query *q = scope_open(&n->scope, sizeof *q, query_release);
 
     q->node = n;
     q->arg = arg;

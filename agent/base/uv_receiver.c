@@ -64,7 +64,6 @@ struct receiver {
     uint64_t bytes, length;
     size_t memory_max;
     bool has_ended, is_paused;
-    bool lacks_memory;
     void (*on_drain)(void *arg);
     void (*on_done)(void *arg, const struct receiver_result *result);
     void *arg;
@@ -95,7 +94,7 @@ static void recycle_piece(struct receiver_pool *pool, struct piece *p)
     *p = (struct piece){ mem_free(p->data), 0, 0 };
 }
 
-static bool grow_piece(struct receiver_pool *pool, struct piece *p, size_t need)
+static void grow_piece(struct receiver_pool *pool, struct piece *p, size_t need)
 {
     size_t cap = need > SMALL_CHUNK && pool->receivers <= MANY ? LARGE_CAP : FIRST_CAP;
 
@@ -104,24 +103,19 @@ static bool grow_piece(struct receiver_pool *pool, struct piece *p, size_t need)
     }
     char *grown = cap == LARGE_CAP && pool->spares_len != 0 ? pool->spares[--pool->spares_len]
                                                             : mem_alloc(cap);
-    if (grown == NULL) {
-        return false;
-    }
     if (p->len != 0) {
         memcpy(grown, p->data, p->len);
     }
     mem_free(p->data);
     *p = (struct piece){ grown, p->len, cap };
-    return true;
 }
 
 static void buffer_bytes(struct receiver *r, struct str data)
 {
     struct piece *p = &r->fill;
 
-    if (p->len + data.n > p->cap && !grow_piece(r->pool, p, p->len + data.n)) {
-        r->lacks_memory = true;
-        return;
+    if (p->len + data.n > p->cap) {
+        grow_piece(r->pool, p, p->len + data.n);
     }
     if (data.n != 0 && data.p != p->data + p->len) {
         memcpy(p->data + p->len, data.p, data.n);
@@ -196,10 +190,6 @@ static void release_file(void *job)
         return;
     }
     struct file *removal = scope_alloc(scope_of(f), sizeof *f, NULL);
-    if (removal == NULL) {
-        remove_file(f);
-        return;
-    }
     *removal = *f;
     scope_work_last(removal, remove_file);
 }
@@ -236,8 +226,7 @@ static size_t get_chunk_size(const struct receiver *r)
 
 static bool is_write_due(const struct receiver *r)
 {
-    return r->has_ended || r->lacks_memory ||
-           (r->fill.len >= get_chunk_size(r) && r->bytes > r->memory_max);
+    return r->has_ended || (r->fill.len >= get_chunk_size(r) && r->bytes > r->memory_max);
 }
 
 static void on_written(void *arg);
@@ -246,7 +235,7 @@ static void start_write(struct receiver *r)
 {
     struct file *f = r->file;
     const struct piece full = r->fill;
-    const size_t rest = r->has_ended || r->lacks_memory ? 0 : r->bytes % get_chunk_size(r);
+    const size_t rest = r->has_ended ? 0 : r->bytes % get_chunk_size(r);
 
     r->fill = (struct piece){ f->chunk.data, 0, f->chunk.cap };
     f->chunk = (struct piece){ full.data, full.len - rest, full.cap };
@@ -262,10 +251,10 @@ static void on_written(void *arg)
     struct receiver *r = arg;
     struct file *f = r->file;
 
-    if (f->rc != 0 || r->lacks_memory || f->is_last) {
+    if (f->rc != 0 || f->is_last) {
         recycle_piece(r->pool, &f->chunk);
         recycle_piece(r->pool, &r->fill);
-        report_result(r, r->lacks_memory ? -ENOMEM : f->rc);
+        report_result(r, f->rc);
         return;
     }
     if (r->pool->receivers > MANY) {
@@ -284,7 +273,7 @@ bool receiver_add(struct receiver *r, struct str data)
 {
     r->bytes += data.n;
     buffer_bytes(r, data);
-    if (r->length != 0 && r->bytes == r->length && !r->lacks_memory) {
+    if (r->length != 0 && r->bytes == r->length) {
         return true; /* receiver_finish() follows, and writes and syncs the rest in one job */
     }
     if (is_write_due(r) && r->file != NULL) {
@@ -322,9 +311,6 @@ struct receiver *receiver_start(struct receiver_pool *pool, struct scope *scope,
     struct receiver *r = scope_open(scope, sizeof *r, release_receiver);
 
     REQUIRE(args->memory_max <= SMALL_CHUNK);
-    if (r == NULL) {
-        return NULL;
-    }
     pool->receivers++;
     *r = (struct receiver){ .pool = pool,
                             .file = scope_alloc(scope_of(r), sizeof *r->file, release_file),
@@ -333,10 +319,6 @@ struct receiver *receiver_start(struct receiver_pool *pool, struct scope *scope,
                             .on_drain = args->on_drain,
                             .on_done = args->on_done,
                             .arg = args->arg };
-    if (r->file == NULL) {
-        (void)scope_end(scope_of(r));
-        return NULL;
-    }
     *r->file = (struct file){ .dirfd = args->dirfd,
                               .min_free_bytes = args->min_free_bytes,
                               .length = args->length,

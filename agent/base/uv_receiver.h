@@ -11,7 +11,7 @@
 
 /* What a group of receivers shares: their count, and a few buffers for the next of them. */
 struct receiver_pool;
-/* `scope` must be an ancestor of the receivers' scopes. Returns NULL when out of memory. */
+/* `scope` must be an ancestor of the receivers' scopes. */
 struct receiver_pool *receiver_pool_new(struct scope *scope);
 
 struct receiver_result {
@@ -37,8 +37,8 @@ struct receiver_args {
     void *arg;
 };
 
-/* Returns NULL when out of memory. The receiver has its own scope, a child of `scope`. If that ends
- * before on_done, the file is removed. */
+/* The receiver has its own scope, a child of `scope`. If that ends before on_done, the file is
+ * removed. */
 struct receiver *receiver_start(struct receiver_pool *pool, struct scope *scope,
                                 const struct receiver_args *args);
 /* Takes all of `data`. Returns false if the source has to pause until on_drain. */

@@ -60,9 +60,7 @@ static int check_reach(const char *prefix, const struct job *job, struct job_pro
             job_problem_add(problems, field, detail);
         }
     }
-    if (job_iron_read(job, &iron) != 0) {
-        return err_set(e, -ENOMEM, "cannot check the document");
-    }
+    job_iron_read(job, &iron);
     if (job->iron != NULL && !str_starts(str_of(iron.prefix), prefix)) {
         job_problem_add(problems, "iron.prefix", detail);
     }

@@ -27,7 +27,7 @@ struct watches {
 
 struct watches *watch_new(void)
 {
-    struct watches *v = base_new(sizeof *v, "the watches");
+    struct watches *v = mem_zalloc(sizeof *v);
 
     for (size_t i = 0; i < LISTS; i++) {
         list_init(&v->by_run[i]);

@@ -50,7 +50,7 @@ int cli_dev_publish(const char *addr, const char *token, struct buf *ret_path, i
 struct settings;
 /* Validates the settings whose values other modules parse (registry.upstreams,
  * node.capabilities_mask), so that `agent serve` and `agent config check` reject the same values.
- * Returns 0, -EINVAL or -ENOMEM. */
+ * Returns 0 or -EINVAL. */
 int cli_config_words(const struct settings *s, struct err *e);
 
 /* If the node lacks its cluster's keys, fetches them from a member with the join token ("": none),

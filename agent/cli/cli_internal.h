@@ -485,8 +485,8 @@ int cli_run_exit(const struct json *run, struct buf *why);
 void cli_documents_relax(char *text, size_t n);
 /* Does the text begin like JSON rather than YAML? */
 bool cli_documents_are_json(struct str text);
-/* Appends each document of a YAML text as JSON and a newline. Returns 0, -ENOBUFS, -ENOMEM, or
- * -EINVAL with a message such as "line 3, column 7: …". */
+/* Appends each document of a YAML text as JSON and a newline. Returns 0, -ENOBUFS, or -EINVAL with
+ * a message such as "line 3, column 7: …". */
 int cli_yaml_to_json(struct str text, struct buf *out, struct err *e);
 /* Appends each JSON value in text as a YAML document that is safe for a terminal. *documents counts
  * the documents; all but the first are preceded by "---". Returns -EINVAL if the text is not JSON.

@@ -223,9 +223,6 @@ static int run(struct cli_ctx *ctx, int argc, char **argv)
 int cli_main(int argc, char **argv, cli_files_fn *files, cli_scan_fn *scan)
 {
     struct cli_ctx *ctx = mem_zalloc(sizeof(*ctx));
-    if (ctx == NULL) {
-        return cli_fail(CLI_EXIT_FAILED, "out of memory");
-    }
     buf_init(&ctx->out, CLI_TABLE_MAX);
     ctx->files = files;
     ctx->scan = scan;
@@ -273,10 +270,7 @@ int cli_serve_parse(int argc, char **argv, struct cli_serve *ret)
     const bool is_dev = strcmp(argv[1], "dev") == 0;
     int code = 0;
     struct err e = { .code = 0 };
-    if (a == NULL || overrides == NULL) {
-        code = cli_fail(CLI_EXIT_FAILED, "out of memory");
-    } else if (cli_args_parse(argc, argv, a, &e) != 0 ||
-               (is_dev && check_dev_settings(a, &e) != 0)) {
+    if (cli_args_parse(argc, argv, a, &e) != 0 || (is_dev && check_dev_settings(a, &e) != 0)) {
         code = cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     } else {
         for (size_t i = 0; i < a->pos_len; i++) {

@@ -255,7 +255,7 @@ struct cli_request {
     int answer_ms; /* a node that takes longer to respond is given up; 0: five minutes */
 };
 
-/* Creates a connection object, but does not connect yet. Returns 0 or -ENOMEM. */
+/* Creates a connection object, but does not connect yet. */
 int cli_http_new(struct cli_ctx *ctx, struct cli_http **ret, struct err *e);
 struct cli_http *cli_http_free(struct cli_http *h); /* returns NULL */
 static inline void cli_http_cleanup(struct cli_http **h)
@@ -340,8 +340,7 @@ int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str aut
                      struct err *e);
 /* Makes the named context the one that later commands use. With "", they use none. */
 int cli_context_make_current(const char *name, struct err *e);
-/* Generates a token: the text goes to `text` and its hash to *t (sys_token.c). Returns 0 or
- * -ENOMEM. */
+/* Generates a token: the text goes to `text` and its hash to *t (sys_token.c). */
 int cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP]);
 
 /* ---- single requests (sys_call.c) ---- */

@@ -194,9 +194,6 @@ int cli_settings_load(const char *config, const char *const *overrides, size_t o
 
     (void)sys_read_file(AT_FDCWD, "/proc/1/cmdline", FILE_MAX, &line, NULL);
     AUTO_MEM const char **all = mem_calloc(line.len + overrides_len + 1, sizeof *all);
-    if (all == NULL) {
-        return err_set(e, -ENOMEM, "cannot read the settings");
-    }
     size_t len = find_serve_overrides(buf_str(&line), all);
     for (size_t i = 0; i < overrides_len; i++) {
         all[len++] = overrides[i];

@@ -168,7 +168,7 @@ static int page_show(struct cli_ctx *ctx, const struct json *root, void *arg, st
     }
     struct str text = ctx->yaml ? page_as_yaml(ctx, s, root) : buf_str(&ctx->out);
     if (buf_error(&ctx->out) != 0) {
-        return err_say(e, -ENOMEM, "the output does not fit in memory");
+        return err_say(e, -ENOBUFS, "the output does not fit in memory");
     }
     s->begun = true;
     int rc = cli_write(STDOUT_FILENO, text.p, text.n);

@@ -67,7 +67,7 @@ static int take_socket(void *arg)
     return h->dialed >= 0 ? fd_take(&h->dialed) : -ECONNRESET;
 }
 
-static int start_client(struct cli_http *h, struct err *e)
+static void start_client(struct cli_http *h)
 {
     const unsigned answer_ms = h->ctx->answer_ms != 0 ? h->ctx->answer_ms : UINT_MAX;
     const struct http_client_options options = { .connect_timeout_ms = CLI_CONNECT_MS,
@@ -78,7 +78,7 @@ static int start_client(struct cli_http *h, struct err *e)
                                                  .open = take_socket,
                                                  .arg = h };
 
-    return http_client_start(&h->loop, &options, &h->client, e);
+    h->client = http_client_start(&h->loop, &options);
 }
 
 static void close_client(struct cli_http *h)
@@ -93,7 +93,7 @@ static void close_client(struct cli_http *h)
 int cli_http_new(struct cli_ctx *ctx, struct cli_http **ret, struct err *e)
 {
     struct cli_http *h = mem_zalloc(sizeof(*h));
-    int rc = h != NULL ? uv_loop_init(&h->uv) : -ENOMEM;
+    int rc = uv_loop_init(&h->uv);
     if (rc != 0) {
         mem_free(h);
         return err_set(e, rc, "cannot open a connection to the node");
@@ -331,9 +331,7 @@ static int begin_at_node(struct cli_http *h, const struct cli_request *req, int 
     if (h->client == NULL || cli_http_is_at_former_node(h)) {
         close_client(h); /* with its idle connection */
         (void)str_copy(h->addr, sizeof h->addr, str_of(h->ctx->addr));
-        if (start_client(h, e) != 0) {
-            return -ENOMEM;
-        }
+        start_client(h);
     }
     run_loop(h); /* detects a kept-alive connection that the node has closed */
     h->reused = http_client_stats(h->client)->idle != 0;
@@ -348,8 +346,7 @@ static int begin_at_node(struct cli_http *h, const struct cli_request *req, int 
     h->is_unsent = rc != 0;
     if (rc == 0) {
         h->call = http_call_new(h->client, &to, req->method, req->target, UINT64_MAX, &events);
-        rc = h->call != NULL ? send_request(h, req, e)
-                             : err_set(e, -ENOMEM, "cannot send a request");
+        rc = send_request(h, req, e);
     }
     if (rc != 0) {
         h->call = http_call_cancel(h->call);

@@ -132,7 +132,7 @@ int peer_parse_differences(struct str text, size_t len, struct peer_differences 
 
     REQUIRE(len != 0 && len <= PEER_BUCKETS_MAX);
     if (rc != 0) {
-        return rc == -ENOMEM ? rc : -EINVAL;
+        return -EINVAL;
     }
     const struct json *positions = json_get(json_root(doc), "differing");
     if (positions == NULL || positions->type != JSON_ARRAY) {

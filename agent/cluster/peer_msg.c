@@ -284,7 +284,7 @@ int peer_parse_run_offer(struct str text, struct peer_offer *ret, struct err *e)
     o.payload_len = payload.n;
     if (rc != 0) {
         peer_free_run_offer(&o);
-        return rc == -ENOMEM ? rc : -EINVAL;
+        return -EINVAL;
     }
     *ret = o;
     return 0;
@@ -338,9 +338,7 @@ static int parse_usage_samples(const struct json *root, struct bytes *ret, struc
     }
     ret->p = mem_strndup(s.p, s.n);
     ret->n = s.n;
-    return ret->p == NULL
-               ? err_set(e, -ENOMEM, "cannot read the usage samples that another node sent")
-               : 0;
+    return 0;
 }
 
 int peer_parse_attempt_report(struct str text, struct peer_report *ret, struct err *e)
@@ -365,7 +363,7 @@ int peer_parse_attempt_report(struct str text, struct peer_report *ret, struct e
     }
     if (rc != 0) {
         peer_free_attempt_report(&r);
-        return rc == -ENOMEM ? rc : -EINVAL;
+        return -EINVAL;
     }
     *ret = r;
     return 0;

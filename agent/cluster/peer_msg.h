@@ -99,7 +99,7 @@ void peer_write_run_offer(struct buf *out, const struct run *run, const struct j
 void peer_write_placed_offer(struct buf *out, const struct run *run, const struct job *job,
                              struct str payload, const struct peer_link *link,
                              const struct route_turn *turn);
-/* Returns 0, -EINVAL or -ENOMEM. */
+/* Returns 0 or -EINVAL. */
 int peer_parse_run_offer(struct str text, struct peer_offer *ret, struct err *e);
 void peer_free_run_offer(struct peer_offer *o);
 
@@ -114,7 +114,7 @@ struct peer_report {
 };
 /* Writes an `end` message, or a `started` message, which has no samples and no files. */
 void peer_write_attempt_report(struct buf *out, const struct peer_report *r);
-/* Returns 0, -EINVAL or -ENOMEM. On success the run is either running (`started`) or has ended. */
+/* Returns 0 or -EINVAL. On success the run is either running (`started`) or has ended. */
 int peer_parse_attempt_report(struct str text, struct peer_report *ret, struct err *e);
 void peer_free_attempt_report(struct peer_report *r);
 /* Converts an `end` message into the result that the queue takes. ret->detail points into *r. */
@@ -137,7 +137,7 @@ struct peer_capacity {
 };
 void peer_write_capacity_claim(struct buf *out, const struct peer_capacity *r);
 int peer_parse_capacity_claim(struct str text, struct peer_capacity *ret,
-                              struct err *e); /* -EINVAL, -ENOMEM */
+                              struct err *e); /* -EINVAL */
 
 /* ---- the `about` message: the attempts to cancel or check ---- */
 

@@ -143,9 +143,6 @@ int peer_replica_parse(struct str body, size_t max, struct peer_replicas *ret, s
     if (rc == 0 && n != 0) {
         x.v = mem_calloc(n, sizeof(*x.v));
         x.files = mem_calloc(n, sizeof(*x.files));
-        rc = x.v == NULL || x.files == NULL
-                 ? err_set(e, -ENOMEM, "cannot read the run records that another node sent")
-                 : 0;
     }
     for (; rc == 0 && x.n < n; x.n++) {
         read_replica_entry(&c, &x.v[x.n], &x.files[x.n]);
@@ -238,8 +235,8 @@ int peer_replica_answer_parse(struct str text, size_t max, struct peer_replica_a
             e, -EINVAL,
             "cannot use what another node sent: the replication response is malformed, or has an unknown version");
     }
-    if (others->count != 0 && (v = mem_calloc(others->count, sizeof(*v))) == NULL) {
-        return err_set(e, -ENOMEM, "cannot read another node's replication response");
+    if (others->count != 0) {
+        v = mem_calloc(others->count, sizeof(*v));
     }
     JSON_EACH (item, others) {
         rc = rc == 0 && v != NULL ? parse_answer_entry(item, &v[n], e) : rc;

@@ -51,7 +51,7 @@ struct peer_replicas {
     struct job_replica *v;
     struct peer_replica_files *files;
 };
-/* Parses up to `max` entries. Returns 0, -EINVAL, -E2BIG or -ENOMEM. */
+/* Parses up to `max` entries. Returns 0, -EINVAL or -E2BIG. */
 int peer_replica_parse(struct str body, size_t max, struct peer_replicas *ret, struct err *e);
 void peer_replicas_release(struct peer_replicas *c);
 
@@ -64,7 +64,7 @@ struct peer_replica_answer {
 };
 void peer_replica_answer_write(struct buf *out, const struct job_replica *v, size_t n);
 /* Parses up to `max` entries into *ret, which the caller frees with mem_free(). *ret is NULL if
- * there are none. Returns 0, -EINVAL or -ENOMEM. */
+ * there are none. Returns 0 or -EINVAL. */
 int peer_replica_answer_parse(struct str text, size_t max, struct peer_replica_answer **ret,
                               size_t *ret_n, struct err *e);
 

@@ -659,16 +659,14 @@ int row_job_parse(struct str name, struct str text, struct job **ret, struct err
     json_w_value(&w, v);
     rc = job_parse_stored(buf_str(&document), &job, e);
     if (rc != 0) {
-        return rc == -ENOMEM ? rc : -EINVAL;
+        return -EINVAL;
     }
     v = json_get(json_root(doc), "profile_key");
-    rc = v != NULL ? job_take_profile_key(job, v) : 0;
-    if (rc == -ENOMEM ||
-        job_take_trigger_options(job, json_get(json_root(doc), "trigger_options")) != 0 ||
-        job_take_callers(job, json_get(json_root(doc), "callers")) != 0) {
-        job_free(job);
-        return err_set(e, -ENOMEM, "cannot load a stored job");
+    if (v != NULL) {
+        (void)job_take_profile_key(job, v);
     }
+    job_take_trigger_options(job, json_get(json_root(doc), "trigger_options"));
+    job_take_callers(job, json_get(json_root(doc), "callers"));
     job_take_rates(job, json_root(doc));
     if (!str_eqs(name, job->name)) {
         job_free(job);

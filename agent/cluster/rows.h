@@ -158,8 +158,7 @@ struct row_capability {
     struct json_doc *doc; /* after parsing: the document that the strings point into */
 };
 void row_capability_write(struct buf *out, const struct row_capability *c);
-/* Parses a capability row; release *ret with row_capability_release(). Returns 0, -EINVAL or
- * -ENOMEM. */
+/* Parses a capability row; release *ret with row_capability_release(). Returns 0 or -EINVAL. */
 int row_capability_parse(struct str text, struct row_capability *ret, struct err *e);
 void row_capability_release(struct row_capability *c);
 
@@ -192,8 +191,7 @@ void row_job_write(struct buf *out, const struct job *job);
 void row_job_write_with_loser(struct buf *out, const struct job *job, const struct job *loser);
 /* Reads that earlier revision, which the caller frees. -ENOENT: the row has none. */
 int row_job_parse_loser(struct str name, struct str text, struct job **ret);
-/* Parses the row of the job `name` into *ret, which the caller frees. Returns 0, -EINVAL or
- * -ENOMEM. */
+/* Parses the row of the job `name` into *ret, which the caller frees. Returns 0 or -EINVAL. */
 int row_job_parse(struct str name, struct str text, struct job **ret, struct err *e);
 /* Is this a faulty row of release 0.2.0, which even other nodes of that release refuse? In such a
  * row the document has a concurrency_per_key, but the profile_key is only outside the document. */

@@ -111,7 +111,7 @@ static void send_own_call(struct addressee *a, const struct member *m)
     struct http_call *call = x->question.create_call(x->arg, m, &events);
 
     if (call != NULL) {
-        a->text = base_alloc(scope_of(x), sizeof *a->text, release_text);
+        a->text = scope_alloc(scope_of(x), sizeof *a->text, release_text);
         buf_init(a->text, SIZE_MAX / 2); /* the call has the limit */
         x->in_flight++;
         http_call_send(call);
@@ -167,7 +167,7 @@ static void begin_asking(void *arg)
     for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         cap++;
     }
-    x->nodes = base_alloc(scope_of(x), cap * sizeof *x->nodes, NULL);
+    x->nodes = scope_alloc(scope_of(x), cap * sizeof *x->nodes, NULL);
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive && (!m->is_runner || x->question.asks_runners || x->question.only != 0)) {
@@ -185,7 +185,7 @@ static void begin_asking(void *arg)
 void cluster_ask_nodes(struct node *n, struct scope *scope, const struct cluster_question *q,
                        void *arg)
 {
-    struct asking *x = base_open(scope, sizeof *x, NULL);
+    struct asking *x = scope_open(scope, sizeof *x, NULL);
 
     *x = (struct asking){ .node = n, .question = *q, .arg = arg };
     scope_defer_post(scope_of(x), &x->begin, begin_asking, x);

@@ -48,13 +48,11 @@ static void add_awaited_node(struct fitness_awaited *a, uint32_t id, struct str 
         node->is_excused = false;
         return;
     }
-    node = base_new(sizeof *node, "an awaited node");
+    node = mem_zalloc(sizeof *node);
     node->id = id;
     node->gossip_state = GOSSIP_ALIVE;
     (void)str_copy(node->name, sizeof node->name, name);
-    if (map_add(&a->nodes, make_node_id_key(&node->id), node) != 0) {
-        base_out_of_memory("an awaited node");
-    }
+    INSIST(map_add(&a->nodes, make_node_id_key(&node->id), node) == 0);
     a->is_stored = false;
 }
 
@@ -114,8 +112,8 @@ static void release_awaited_nodes(void *p)
 
 void fitness_load_awaited_nodes(struct node *n)
 {
-    struct fitness_awaited *a = base_alloc(&n->scope, sizeof *a, release_awaited_nodes);
-    struct file_write *w = base_alloc(&n->scope, sizeof *w, free_write_buffer);
+    struct fitness_awaited *a = scope_alloc(&n->scope, sizeof *a, release_awaited_nodes);
+    struct file_write *w = scope_alloc(&n->scope, sizeof *w, free_write_buffer);
     struct roster_absent absent;
 
     n->cluster->fitness->awaited = a;

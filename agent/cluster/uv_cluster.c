@@ -243,13 +243,11 @@ static struct member *add_member(struct node *n, const struct member *from)
     if (c->names.len >= MEMBERS_MAX) {
         remove_member(n, oldest);
     }
-    struct member *m = base_new(sizeof *m, "a member");
+    struct member *m = mem_zalloc(sizeof *m);
     (void)str_copy(m->name, sizeof m->name, str_of(from->name));
     m->id = cluster_hash_node_name(str_of(m->name));
     list_push_back(&c->members, &m->link);
-    if (map_add(&c->names, str_of(m->name), m) != 0) {
-        base_out_of_memory("a member");
-    }
+    INSIST(map_add(&c->names, str_of(m->name), m) == 0);
     return m;
 }
 
@@ -547,7 +545,7 @@ static int start_cluster(struct node *n, struct err *e)
         .bytes_per_s = n->settings.table.bytes_per_s,
     };
 
-    n->cluster = base_new(sizeof *n->cluster, "the members");
+    n->cluster = mem_zalloc(sizeof *n->cluster);
     list_init(&n->cluster->members);
     map_init(&n->cluster->names, MEMBERS_MAX, sys_random_u64(), sys_random_u64());
     (void)snprintf(dir, sizeof dir, "%s/db", n->settings.node.data_dir);
@@ -556,7 +554,10 @@ static int start_cluster(struct node *n, struct err *e)
     rc = rc == 0 ? cluster_start_token_watch(n) : rc;
     rc = rc == 0 ? cluster_load_secret_keys(n, e) : rc;
     rc = rc == 0 ? cluster_start_mismatch_checks(n) : rc;
-    return rc == 0 ? peer_start_http_clients(n, e) : rc;
+    if (rc == 0) {
+        peer_start_http_clients(n);
+    }
+    return rc;
 }
 
 static void reload_settings(struct node *n)

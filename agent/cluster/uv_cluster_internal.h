@@ -64,7 +64,7 @@ void cluster_adopt_origin(struct node *n, const struct member *m);
 bool cluster_lacks_data(const struct node *n);
 void cluster_store_origin(struct node *n);
 
-int peer_start_http_clients(struct node *n, struct err *e);
+void peer_start_http_clients(struct node *n);
 int cluster_start_mismatch_checks(struct node *n);
 void cluster_check_secrets_decryptable(struct node *n);
 int cluster_start_token_watch(struct node *n);

@@ -43,7 +43,7 @@ void fitness_note_long_life(struct node *n)
     struct fitness_shell *f = n->cluster->fitness;
 
     if (f->is_start_counted) { /* not on the loop, because the disk may hang */
-        char *path = base_open(&n->scope, PATH_CAP, NULL);
+        char *path = scope_open(&n->scope, PATH_CAP, NULL);
         (void)format_starts_path(n, path);
         scope_work_last(path, remove_file_in_thread);
     }

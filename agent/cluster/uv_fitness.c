@@ -623,7 +623,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
 
 static int start_fitness_checks(struct node *n, struct err *e)
 {
-    struct fitness_shell *f = base_new(sizeof *f, "the node's state");
+    struct fitness_shell *f = mem_zalloc(sizeof *f);
 
     n->cluster->fitness = f;
     f->began_ms = f->waits_ms = f->absent_ms = f->stepped_ms = loop_now_ms(n->loop);

@@ -236,7 +236,7 @@ static void on_fetch_done(void *arg, struct http_call *call, int rc, int status,
 static void fetch_keyring(struct cluster_keyring *k, const char *host, uint16_t port)
 {
     struct node *n = k->node;
-    struct fetch *f = base_open(&n->scope, sizeof *f, wipe_fetch_buffer);
+    struct fetch *f = scope_open(&n->scope, sizeof *f, wipe_fetch_buffer);
     const struct http_target to = { host, port, n->tls, KEYRING_TLS_NAME };
     const struct http_call_events events = {
         .on_data = on_fetch_data, .on_done = on_fetch_done, .arg = f, .scope = scope_of(f)
@@ -244,9 +244,6 @@ static void fetch_keyring(struct cluster_keyring *k, const char *host, uint16_t 
     struct http_call *call =
         http_call_new(n->cluster->http, &to, "GET", "/v1/peer/keyring", sizeof f->text, &events);
 
-    if (call == NULL) {
-        base_out_of_memory("a request for the cluster's keys");
-    }
     f->keyring = k;
     k->fetches++;
     http_call_deadline(call, ANSWER_MS);
@@ -494,7 +491,7 @@ static int load_keyring(struct node *n, struct err *e)
     if (!n->settings.cluster.managed) {
         return 0;
     }
-    struct cluster_keyring *k = n->cluster->keyring = base_new(sizeof *k, "the cluster's keys");
+    struct cluster_keyring *k = n->cluster->keyring = mem_zalloc(sizeof *k);
     const int rc = sys_keyring_read(n->settings.node.data_dir, &k->file, e);
     if (rc != 0) {
         return rc;

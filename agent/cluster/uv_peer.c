@@ -119,15 +119,13 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
                             const char *target, const struct buf *body, uint64_t deadline_ms,
                             peer_call_fn *fn, void *arg)
 {
-    struct peer_call *c = base_open(scope, sizeof(*c), free_response_buffer);
+    struct peer_call *c = scope_open(scope, sizeof(*c), free_response_buffer);
     const struct http_call_events events = {
         .on_data = on_call_data, .on_done = on_call_done, .arg = c, .scope = scope_of(c)
     };
     struct http_target to;
 
-    if (buf_error(body) != 0) {
-        base_out_of_memory("a message to a peer");
-    }
+    INSIST(buf_error(body) == 0);
     *c = (struct peer_call){
         .node = n, .fn = fn, .arg = arg, .is_large = body->len >= CLUSTER_PROBE_BYTES
     };
@@ -141,9 +139,6 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
     }
     struct http_call *http =
         http_call_new(n->cluster->http, &to, "POST", target, QUERY_TEXT_MAX, &events);
-    if (http == NULL) {
-        base_out_of_memory("a message to a peer");
-    }
     peer_add_node_header(n, http);
     http_call_header(http, "Content-Type", "application/json");
     http_call_body(http, body->data, body->len);
@@ -256,17 +251,14 @@ static void start_file_receiver(struct node *n, struct peer_fetch *f)
 
     (void)snprintf(temporary, sizeof(temporary), "fetch-%llu", (unsigned long long)c->fetches++);
     c->receivers = c->receivers != NULL ? c->receivers : receiver_pool_new(&n->scope);
-    f->receiver = c->receivers != NULL ? receiver_start(c->receivers, scope_of(f), &args) : NULL;
-    if (f->receiver == NULL) {
-        base_out_of_memory("a payload");
-    }
+    f->receiver = receiver_start(c->receivers, scope_of(f), &args);
 }
 
 struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const char *peer,
                                     const char *target, int dirfd, const char *name, uint64_t bytes,
                                     peer_fetch_fn *fn, void *arg)
 {
-    struct peer_fetch *f = base_open(scope, sizeof(*f), NULL);
+    struct peer_fetch *f = scope_open(scope, sizeof(*f), NULL);
     const struct http_call_events events = {
         .on_data = on_fetch_data, .on_done = on_fetch_done, .arg = f, .scope = scope_of(f)
     };
@@ -280,9 +272,6 @@ struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const c
     }
     start_file_receiver(n, f);
     f->http = http_call_new(n->cluster->streams, &to, "GET", target, bytes, &events);
-    if (f->http == NULL) {
-        base_out_of_memory("a payload");
-    }
     peer_add_node_header(n, f->http);
     http_call_send(f->http);
     return f;
@@ -308,9 +297,6 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
     }
     struct http_call *call =
         http_call_new(n->cluster->streams, &to, "PUT", target, PUT_ANSWER_MAX, events);
-    if (call == NULL) {
-        base_out_of_memory("a run's file");
-    }
     peer_add_node_header(n, call);
     http_call_header(call, "Content-Type", "application/octet-stream");
     http_call_body_file(call, fd, 0, bytes);
@@ -320,11 +306,11 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
 
 /* ---- start and end ---- */
 
-int peer_start_http_clients(struct node *n, struct err *e)
+void peer_start_http_clients(struct node *n)
 {
     const struct http_client_options calls = { .idle_max = IDLE_MAX, .idle_timeout_ms = IDLE_MS };
     const struct http_client_options streams = { .per_host_max = STREAMS_PER_HOST };
-    int rc = http_client_start(n->loop, &calls, &n->cluster->http, e);
+    n->cluster->http = http_client_start(n->loop, &calls);
 
-    return rc == 0 ? http_client_start(n->loop, &streams, &n->cluster->streams, e) : rc;
+    n->cluster->streams = http_client_start(n->loop, &streams);
 }

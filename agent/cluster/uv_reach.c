@@ -56,7 +56,7 @@ struct fitness_reach {
 
 void fitness_init_reachability(struct node *n)
 {
-    n->cluster->fitness->reach = base_alloc(&n->scope, sizeof(struct fitness_reach), NULL);
+    n->cluster->fitness->reach = scope_alloc(&n->scope, sizeof(struct fitness_reach), NULL);
 }
 
 static struct probe *find_probe(const struct node *n, const char *name)
@@ -211,9 +211,6 @@ static void send_probe(struct probe *p, const struct http_target *to, uint64_t d
     struct http_call *call =
         http_call_new(peer_get_stream_client(n), to, "POST", "/v1/peer/probe", UINT16_MAX, &events);
 
-    if (call == NULL) {
-        base_out_of_memory("a probe");
-    }
     p->is_sent = true;
     p->sent_ms = loop_now_ms(n->loop);
     (void)snprintf(body, sizeof body, "%*s", CLUSTER_PROBE_BYTES, "{}");

@@ -315,7 +315,7 @@ static struct roster_node *find_or_add_node(struct node *n, struct str name)
     }
     const size_t at = find_node_index(r, id);
     const struct member *m = member_find(n, name);
-    node = base_new(sizeof *node, "a node of the roster");
+    node = mem_zalloc(sizeof *node);
     node->id = id;
     node->added_ms = loop_now_ms(n->loop);
     node->alive = m != NULL && m->alive && !m->foreign;
@@ -519,7 +519,7 @@ static void add_self_to_roster(struct node *n)
 
 static int init_roster(struct node *n, struct err *e)
 {
-    struct roster *r = base_new(sizeof *r, "the roster");
+    struct roster *r = mem_zalloc(sizeof *r);
     struct table_walk walk = { .type = TABLE_ROSTER };
     struct table_row_view row;
 

@@ -227,7 +227,7 @@ int cluster_collect_job_secrets(struct node *n, const struct job *job,
     const size_t recoded = room * 3 / 2;
     if (buf_reserve(&plain, room + recoded) == NULL ||
         buf_reserve(out, SANDBOX_SECRETS_HEAD + recoded + more_bytes) == NULL) {
-        return err_set(e, -ENOMEM, "cannot collect the run's secrets");
+        return err_set(e, -ENOBUFS, "cannot collect the run's secrets");
     }
     for (size_t i = 0; rc == 0 && i < job->secrets.n && i < JOB_SECRETS_MAX; i++) {
         struct str name;
@@ -292,7 +292,7 @@ void cluster_secret_put(struct node *n, struct str name, struct str value, answe
                         void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct secret_write *x = base_new(sizeof *x, "a secret");
+    struct secret_write *x = mem_zalloc(sizeof *x);
     AUTO_BUF struct buf sealed = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
     struct err e = { 0 };
 
@@ -317,7 +317,7 @@ void cluster_secret_put(struct node *n, struct str name, struct str value, answe
 void cluster_secret_delete(struct node *n, struct str name, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct secret_write *x = base_new(sizeof *x, "a secret");
+    struct secret_write *x = mem_zalloc(sizeof *x);
     struct err e = { 0 };
 
     x->query = q;

@@ -42,7 +42,7 @@ struct daemon_vault;
 /* Creates the vault, the launcher's copy of the certificates and keys, from the files that the
  * settings name; s must outlive it. *ret_fd is the memory file (memfd) with their contents, which
  * agent processes inherit. A missing or unreadable file is an error that names its setting. Returns
- * 0, -ENOMEM, -EINVAL or another -Exxx. */
+ * 0, -EINVAL or another -Exxx. */
 int daemon_vault_open(const struct settings *s, struct daemon_vault **ret, int *ret_fd,
                       struct err *e);
 /* Reads the certificate and key files again if they have changed. Paths are resolved below the

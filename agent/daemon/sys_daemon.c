@@ -175,19 +175,11 @@ static char **agent_argv(const struct daemon_options *opt)
     char **argv = mem_calloc(opt->overrides_len + 4, sizeof(*argv));
     size_t n = 0;
 
-    if (argv == NULL) {
-        return NULL;
-    }
     argv[n++] = mem_strdup("agent");
     argv[n++] = mem_strdup(DAEMON_AGENT_WORD);
     argv[n++] = mem_strdup(config_path);
     for (size_t i = 0; i < opt->overrides_len; i++) {
         argv[n++] = mem_strdup(opt->overrides[i]);
-    }
-    for (size_t i = 0; i < n; i++) {
-        if (argv[i] == NULL) {
-            return NULL;
-        }
     }
     return argv;
 }
@@ -288,8 +280,7 @@ static void reload(const void *arg, int root, struct settings *s)
     AUTO_MEM struct settings *next = mem_alloc(sizeof(*next));
     size_t taken;
 
-    if (next != NULL &&
-        sys_settings_read(root, config_path, opt->overrides, opt->overrides_len, next, NULL) == 0) {
+    if (sys_settings_read(root, config_path, opt->overrides, opt->overrides_len, next, NULL) == 0) {
         (void)settings_reload(s, next, &taken, NULL, NULL);
     }
 }
@@ -440,8 +431,7 @@ static int start(const struct daemon_options *opt, struct settings *s,
         config->reload_arg = opt;
     }
     config->agent_argv = agent_argv(opt);
-    return config->agent_argv == NULL ? err_set(e, -ENOMEM, "cannot copy the agent's arguments")
-                                      : 0;
+    return 0;
 }
 
 int daemon_serve(const struct daemon_options *opt)

@@ -171,10 +171,6 @@ static int serve_with_settings(const struct daemon_options *given)
     AUTO_MEM const char **all = mem_calloc(len, sizeof *all);
     const struct daemon_dev prepared = { .listen_fd = dev.listener, .on_ready = print_welcome };
 
-    if (all == NULL) {
-        (void)fputs("agent dev: out of memory\n", stderr);
-        return 1;
-    }
     (void)snprintf(data_dir, sizeof data_dir, "--node.data_dir=%s/" DATA_NAME, dev.folder_path);
     (void)snprintf(tokens, sizeof tokens, "--auth.tokens_file=%s/" DATA_NAME "/tokens",
                    dev.folder_path);

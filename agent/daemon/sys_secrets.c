@@ -196,9 +196,6 @@ int daemon_secrets_take(int fd, struct daemon_secrets *ret, struct err *e)
     }
     size_t n = (size_t)st.st_size;
     char *text = mem_alloc(n);
-    if (text == NULL) {
-        return err_set(e, -ENOMEM, "cannot receive certificates and keys from the launcher");
-    }
     int rc = 0;
     const bool whole = sys_pread_full(fd, text, n, 0) == (ssize_t)n;
     memcpy(&sum, text, MEMORY_HEAD);
@@ -363,9 +360,8 @@ int daemon_files_check(const struct settings *s, struct err *e)
     AUTO_MEM struct daemon_vault *v = mem_zalloc(sizeof(*v));
     AUTO_FD int root = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     daemon_secrets_init(&secrets);
-    int rc = v != NULL && root >= 0
-                 ? vault_paths(v, s, e)
-                 : err_set(e, -ENOMEM, "cannot check the files named in the configuration");
+    int rc = root >= 0 ? vault_paths(v, s, e)
+                       : err_set(e, -errno, "cannot check the files named in the configuration");
     rc = rc == 0 ? files_read(v, root, &secrets, e) : rc;
     rc = rc == 0 ? daemon_secrets_check(&secrets, s, e) : rc;
     return rc == 0 ? own_files_check(s, e) : rc;
@@ -388,12 +384,11 @@ static int vault_memory(struct daemon_vault *v, int *ret_fd, struct err *e)
 int daemon_vault_open(const struct settings *s, struct daemon_vault **ret, int *ret_fd,
                       struct err *e)
 {
-    struct daemon_vault *v = mem_zalloc(sizeof(*v));
     AUTO_FD int root = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
-    if (v == NULL || root < 0) {
-        mem_free(v);
-        return err_set(e, -ENOMEM, "cannot store certificates and keys");
+    if (root < 0) {
+        return err_set(e, -errno, "cannot store certificates and keys");
     }
+    struct daemon_vault *v = mem_zalloc(sizeof(*v));
     v->settings = s;
     v->memory = -1;
     daemon_secrets_init(&v->secrets);

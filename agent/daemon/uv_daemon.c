@@ -330,9 +330,8 @@ static int tokens_load(const struct daemon *d, const struct settings *s, struct 
 {
     const int rc = sys_token_load(s->auth.tokens_file, s->node.user, ret, e);
 
-    if (rc == 0 && *ret == NULL && d->settings.cluster.managed &&
-        (*ret = token_table_new()) == NULL) {
-        return err_set(e, -ENOMEM, "cannot store the API's tokens");
+    if (rc == 0 && *ret == NULL && d->settings.cluster.managed) {
+        *ret = token_table_new();
     }
     return rc;
 }
@@ -790,10 +789,7 @@ static int start(struct daemon *d, struct err *e)
     if (rc != 0) {
         return rc;
     }
-    rc = image_registry_new(&d->loop, d->node->images, &d->registry, e);
-    if (rc != 0) {
-        return rc;
-    }
+    d->registry = image_registry_new(&d->loop, d->node->images);
     image_registry_hook(d->registry, &supply_tag_hooks, d->node);
     proxy(d);
     daemon_root_start(&d->root, d->node);

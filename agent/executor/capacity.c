@@ -10,19 +10,15 @@
 #include "common/map.h"
 #include "common/mem.h"
 
-int capacity_new(const char *name, uint64_t k0, uint64_t k1, struct capacity **ret)
+struct capacity *capacity_new(const char *name, uint64_t k0, uint64_t k1)
 {
     struct capacity *r = mem_zalloc(sizeof *r);
 
-    if (r == NULL || (r->stock = inventory_new()) == NULL) {
-        mem_free(r);
-        return -ENOMEM;
-    }
+    r->stock = inventory_new();
     run_set_text(r->name, sizeof r->name, str_of(name));
     list_init(&r->order);
     map_init(&r->holds, SANDBOX_SLOTS_MAX, k0, k1);
-    *ret = r;
-    return 0;
+    return r;
 }
 
 struct capacity *capacity_free(struct capacity *r)
@@ -126,9 +122,6 @@ static int add_hold(struct capacity *r, struct ulid run, uint32_t attempt,
     const uint64_t memory_bytes = req->memory_bytes;
     struct hold *h = mem_zalloc(sizeof *h);
 
-    if (h == NULL) {
-        return -ENOMEM;
-    }
     *h = (struct hold){ .run = run,
                         .attempt = attempt,
                         .memory_bytes = memory_bytes,
@@ -183,21 +176,20 @@ static void hold_unequip(struct capacity *r, struct hold *h)
     h->devices = mem_free(h->devices);
 }
 
-int capacity_adopt_data(struct capacity *r, struct ulid run, uint64_t disk_bytes,
-                        struct str devices)
+void capacity_adopt_data(struct capacity *r, struct ulid run, uint64_t disk_bytes,
+                         struct str devices)
 {
     struct hold *h = map_get(&r->holds, ulid_key(&run));
 
     if (h == NULL || (disk_bytes == 0 && devices.n == 0)) {
-        return 0;
+        return;
     }
     hold_unequip(r, h);
-    if (devices.n != 0 && (h->devices = mem_strndup(devices.p, devices.n)) == NULL) {
-        return -ENOMEM;
+    if (devices.n != 0) {
+        h->devices = mem_strndup(devices.p, devices.n);
     }
     h->disk_bytes = disk_bytes;
     inventory_hold(r->stock, disk_bytes, devices);
-    return 0;
 }
 
 int capacity_equip(struct capacity *r, struct ulid run, uint64_t disk_bytes,
@@ -211,8 +203,11 @@ int capacity_equip(struct capacity *r, struct ulid run, uint64_t disk_bytes,
     if (inventory_choose(r->stock, needs, job, &devices) != 0) {
         return -EBUSY;
     }
-    return buf_error(&devices) != 0 ? -ENOMEM
-                                    : capacity_adopt_data(r, run, disk_bytes, buf_str(&devices));
+    if (buf_error(&devices) != 0) {
+        return buf_error(&devices);
+    }
+    capacity_adopt_data(r, run, disk_bytes, buf_str(&devices));
+    return 0;
 }
 
 int capacity_hold_for(struct capacity *r, struct ulid run, uint32_t attempt,

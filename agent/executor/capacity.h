@@ -24,8 +24,8 @@
 
 struct capacity;
 
-/* `name` is this node's name, and is copied. Returns 0 or -ENOMEM. */
-int capacity_new(const char *name, uint64_t k0, uint64_t k1, struct capacity **ret);
+/* `name` is this node's name, and is copied. */
+struct capacity *capacity_new(const char *name, uint64_t k0, uint64_t k1);
 struct capacity *capacity_free(struct capacity *r); /* NULL is fine; returns NULL */
 /* Sets the machine's size and facts. The array is copied; its strings must outlive r. */
 void capacity_set(struct capacity *r, const struct facts_size *size, const struct route_fact *facts,
@@ -67,20 +67,20 @@ uint64_t capacity_disk_of(const struct run_limits *l);
 uint32_t capacity_cores_of(const struct run_limits *l); /* in thousandths of a processor */
 enum run_cache capacity_cache_of(const struct route_request *req);
 /* Makes a reservation for an attempt that was accepted before a restart, without checking that the
- * capacity is free. `job` may be NULL. -EEXIST: an attempt of this run has one already; -ENOMEM. */
+ * capacity is free. `job` may be NULL. -EEXIST: an attempt of this run has one already. */
 int capacity_hold_again(struct capacity *r, const struct run *run, const struct job *job);
 /* The same for a new attempt. It also reserves the request's disk and devices. -EBUSY: the devices
  * are not free. */
 int capacity_hold_for(struct capacity *r, struct ulid run, uint32_t attempt,
                       const struct route_request *req);
 /* Adds disk space and free devices to a run's reservation, unless it has devices already. -EBUSY:
- * the devices are not free; -ENOMEM. */
+ * the devices are not free. */
 int capacity_equip(struct capacity *r, struct ulid run, uint64_t disk_bytes,
                    const struct needs *needs, struct str job);
 /* Sets the disk and devices of a run's reservation without checking that they are free, for example
- * those that the run had before a restart. -ENOMEM. */
-int capacity_adopt_data(struct capacity *r, struct ulid run, uint64_t disk_bytes,
-                        struct str devices);
+ * those that the run had before a restart. */
+void capacity_adopt_data(struct capacity *r, struct ulid run, uint64_t disk_bytes,
+                         struct str devices);
 uint64_t capacity_get_held_disk(const struct capacity *r, struct ulid run);
 const char *capacity_devices_of(const struct capacity *r, struct ulid run); /* NULL: none */
 /* Changes the memory of an attempt's reservation, whether or not that much is free. */

@@ -52,9 +52,6 @@ static struct claim *claim_new(const struct peer_capacity *from)
 {
     struct claim *claim = mem_zalloc(sizeof *claim);
 
-    if (claim == NULL) {
-        return NULL;
-    }
     *claim = (struct claim){ .run = from->id,
                              .since_us = from->since_us,
                              .memory_bytes = from->memory_bytes,
@@ -66,9 +63,6 @@ static struct claim *claim_new(const struct peer_capacity *from)
         return claim;
     }
     claim->devices = mem_zalloc(sizeof *claim->devices);
-    if (claim->devices == NULL) {
-        return mem_free(claim);
-    }
     claim->devices->devices_len = from->devices_len;
     memcpy(claim->devices->devices, from->devices, sizeof from->devices);
     return claim;
@@ -90,9 +84,6 @@ int capacity_claims_set(struct capacity_claims *c, const struct peer_capacity *c
         return 0;
     }
     struct claim *fresh = claim_new(claim);
-    if (fresh == NULL) {
-        return -ENOMEM;
-    }
     fresh->until_ms = now_ms + claim->lease_ms;
     fresh->counts = counted || !own || fresh->is_for_share;
     const bool full = c->len == CAPACITY_CLAIMS_MAX;

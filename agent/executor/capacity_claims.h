@@ -32,7 +32,7 @@ struct capacity_claims {
 
 /* Creates, renews or (with lease_ms 0) ends the run's claim. `own` says that the run is in this
  * node's queue. -ENOBUFS: the table was full, and the youngest claim, perhaps this one, was
- * dropped. -ENOMEM. */
+ * dropped. */
 int capacity_claims_set(struct capacity_claims *c, const struct peer_capacity *claim, bool own,
                         uint64_t now_ms);
 bool capacity_claims_drop(struct capacity_claims *c, struct ulid run); /* false: it had none */

@@ -17,7 +17,7 @@
 
 struct inventory;
 
-struct inventory *inventory_new(void);                 /* NULL: no memory */
+struct inventory *inventory_new(void);
 struct inventory *inventory_free(struct inventory *s); /* NULL is fine; returns NULL */
 /* Replaces the launcher's inventory document. Ownership of the document passes to s. */
 void inventory_set(struct inventory *s, struct json_doc *inventory);

@@ -52,7 +52,7 @@ static int own_env_cause(const struct run *r, struct own_env *o)
         return 0;
     }
     if (json_parse(r->cause, strlen(r->cause), NULL, &doc, NULL) != 0) {
-        return -ENOMEM; /* the text was parsed before, so it is valid JSON */
+        return -EINVAL;
     }
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         if (json_str(json_get(json_root(doc), rows[i].member), &text)) {
@@ -91,7 +91,7 @@ static int own_env_debug(const struct run *r, struct own_env *o)
     int64_t count;
 
     if (json_parse(r->cause, strlen(r->cause), NULL, &doc, NULL) != 0) {
-        return -ENOMEM;
+        return -EINVAL;
     }
     const struct json *of = json_get(json_root(doc), "debug_of");
     own(o, "AGENT_DEBUG_OF=%s", json_text(of, "run"));
@@ -193,9 +193,6 @@ int spec_context(const struct run *run, const struct job *job, struct buf *out)
     struct own_env *o = mem_alloc(sizeof *o);
     struct run_trace mark;
 
-    if (o == NULL) {
-        return -ENOMEM;
-    }
     o->n = 0;
     const int rc = own_env_run(run, o);
     if (run_read_mark(run, &mark)) {
@@ -223,31 +220,29 @@ static int env_make(const struct spec_input *in, const struct image_strv *argv,
     if (is_worker) {
         spec_worker_env(in, argv, &data);
     } else if (job_is_task(in->job) && spec_task_env(in, &data) != 0) {
-        return err_set(e, -ENOMEM, "cannot build the run's environment");
+        return err_set(e, -EINVAL, "cannot build the run's environment");
     }
-    struct own_env *o = mem_zalloc(sizeof *o);
+    if (buf_error(&data) != 0) {
+        return err_set(e, buf_error(&data), "cannot build the run's environment");
+    }
+    AUTO_MEM struct own_env *o = mem_zalloc(sizeof *o);
+    if (!is_worker && own_env_alone(in, o) != 0) {
+        return err_set(e, -EINVAL, "cannot build the run's environment");
+    }
     /* `data` holds at most data.len / 2 variables: each has at least one character and a NUL. */
-    char **v = mem_calloc(in->job->env.n + data.len / 2 + OWN_ENV_MAX, sizeof *v);
-    int rc = -ENOMEM;
-
-    if (o != NULL && v != NULL && buf_error(&data) == 0 &&
-        (is_worker || own_env_alone(in, o) == 0)) {
-        struct image_strv all = { .v = v, .n = 0 };
-        own_env_fill(in, o);
-        for (size_t i = 0; i < in->job->env.n; i++) {
-            v[all.n++] = in->job->env.v[i];
-        }
-        for (size_t at = 0; at < data.len; at += strlen(data.data + at) + 1) {
-            v[all.n++] = data.data + at;
-        }
-        for (size_t i = 0; i < o->n; i++) {
-            v[all.n++] = o->text[i];
-        }
-        rc = image_env(in->config, &all, ret, e);
+    AUTO_MEM char **v = mem_calloc(in->job->env.n + data.len / 2 + OWN_ENV_MAX, sizeof *v);
+    struct image_strv all = { .v = v, .n = 0 };
+    own_env_fill(in, o);
+    for (size_t i = 0; i < in->job->env.n; i++) {
+        v[all.n++] = in->job->env.v[i];
     }
-    mem_free(v);
-    mem_free(o);
-    return rc == -ENOMEM ? err_set(e, rc, "cannot build the run's environment") : rc;
+    for (size_t at = 0; at < data.len; at += strlen(data.data + at) + 1) {
+        v[all.n++] = data.data + at;
+    }
+    for (size_t i = 0; i < o->n; i++) {
+        v[all.n++] = o->text[i];
+    }
+    return image_env(in->config, &all, ret, e);
 }
 
 static int argv_make(const struct spec_input *in, struct image_strv *ret, struct err *e)
@@ -337,9 +332,6 @@ static int egress_make(const struct spec_input *in, struct spec *s, struct err *
     }
     s->spec.egress.limited = true;
     s->egress = mem_calloc(list->n + 1, sizeof s->egress[0]);
-    if (s->egress == NULL) {
-        return err_set(e, -ENOMEM, "cannot build the run's egress rules");
-    }
     for (size_t i = 0; i < list->n; i++) {
         struct egress_rule rule;
         int rc = egress_parse(str_of(list->v[i]), &rule, e);
@@ -367,7 +359,7 @@ static void hostname_make(struct ulid id, char dst[32])
     (void)snprintf(dst, 32, "run-%s", text + ULID_TEXT_LEN - 12);
 }
 
-static int secret_links_make(const struct job *job, struct spec *s, struct err *e)
+static void secret_links_make(const struct job *job, struct spec *s)
 {
     char link[JOB_NAME_MAX + 2 + NEEDS_PATH_CAP];
     struct str name;
@@ -376,13 +368,12 @@ static int secret_links_make(const struct job *job, struct spec *s, struct err *
         const struct str at = job_secret_place(job, job->secrets.v[i]);
         const struct str file = job_secret_file(job->secrets.v[i], &name);
         (void)snprintf(link, sizeof link, "%.*s=%.*s", STR_ARG(file), STR_ARG(at));
-        if (at.n != 0 && job_list_add(&s->secret_links, str_of(link)) != 0) {
-            return err_set(e, -ENOMEM, "cannot build the paths of the run's secrets");
+        if (at.n != 0) {
+            job_list_add(&s->secret_links, str_of(link));
         }
     }
     s->spec.secret_links = (const char *const *)s->secret_links.v;
     s->spec.secret_links_len = s->secret_links.n;
-    return 0;
 }
 
 int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
@@ -397,9 +388,6 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
         return err_say(e, -EINVAL, "the image has no layers: there is nothing to run in it");
     }
     s.layers = mem_dup(in->layers, in->layers_len * sizeof in->layers[0]);
-    if (s.layers == NULL) {
-        return err_set(e, -ENOMEM, "cannot list the run's layers");
-    }
     rc = argv_make(in, &s.argv, e);
     if (rc == 0) {
         rc = env_make(in, &s.argv, &s.env, e);
@@ -437,7 +425,9 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
         spec_worker_make(in, &ret->spec);
     }
     rc = egress_make(in, ret, e);
-    rc = rc != 0 ? rc : secret_links_make(in->job, ret, e);
+    if (rc == 0) {
+        secret_links_make(in->job, ret);
+    }
     rc = rc != 0 ? rc : spec_loopback_ports(in, &ret->spec, e);
     rc = rc != 0 ? rc : sandbox_spec_check(&ret->spec, e);
     if (rc != 0) {

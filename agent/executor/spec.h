@@ -46,7 +46,7 @@ struct spec_input {
 };
 
 /* Builds the specification. -EINVAL or -E2BIG: the image or the job asks for something impossible,
- * and e says what. -ENOMEM. */
+ * and e says what. */
 int spec_make(const struct spec_input *in, struct spec *ret, struct err *e);
 void spec_release(struct spec *s);
 
@@ -56,7 +56,7 @@ void spec_result_of(const struct sandbox_result *r, const struct telemetry_total
                     struct job_result *ret);
 
 /* Appends the per-run variables that a worker receives with each payload, each as "NAME=value" with
- * a NUL. -ENOMEM. */
+ * a NUL. */
 int spec_context(const struct run *run, const struct job *job, struct buf *out);
 
 /* Returns the cgroup weight by which a sandbox competes for processors; 0: the usual weight. */
@@ -91,11 +91,11 @@ void spec_worker_end_text(const struct sandbox_result *r, char dst[ERR_TEXT_MAX]
 
 /* Returns true if the task gets IronWorker's API (/2) on its own loopback. */
 bool spec_task_has_socket(const struct spec_input *in);
-/* Appends the task's environment variables, each with a NUL. -ENOMEM. */
+/* Appends the task's environment variables, each with a NUL. */
 int spec_task_env(const struct spec_input *in, struct buf *out);
 
 /* In spec_cipher.c: appends the plain text of an encrypted payload. -EINVAL: `pem` is not a usable
- * RSA private key. -EBADMSG: decryption failed, for whatever reason. -ENOMEM. */
+ * RSA private key. -EBADMSG: decryption failed, for whatever reason. */
 int spec_task_decrypt(struct str pem, struct str payload, struct buf *out);
 
 /* ---- spec_loopback.c: "submits" and "services" ---- */

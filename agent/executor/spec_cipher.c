@@ -66,8 +66,8 @@ int spec_task_decrypt(struct str pem, struct str payload, struct buf *out)
     uint8_t secret[MODULUS_MAX];
     size_t n = 0;
 
-    if (sealed == NULL || dst == NULL) {
-        return -ENOMEM;
+    if (dst == NULL) {
+        return buf_error(out);
     }
     EVP_PKEY *key = read_key(pem);
     const size_t front = key != NULL ? (size_t)EVP_PKEY_get_size(key) : 0;

@@ -51,9 +51,9 @@ int spec_task_env(const struct spec_input *in, struct buf *out)
     const struct str text = in->run->labels[0] != '\0' ? str_of(in->run->labels) : STR("{}");
     char port[8];
 
-    if (job_iron_read(in->job, &iron) != 0 ||
-        json_parse(text.p, text.n, NULL, &labels, NULL) != 0) {
-        return -ENOMEM;
+    job_iron_read(in->job, &iron);
+    if (json_parse(text.p, text.n, NULL, &labels, NULL) != 0) {
+        return -EINVAL;
     }
     /* an image built from an IronWorker code package sets TASK_DIR itself */
     if (!image_sets(in->config, "TASK_DIR=")) {

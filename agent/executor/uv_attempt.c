@@ -67,7 +67,7 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
                             const char *owner, enum attempt_stage stage)
 {
     struct executor *x = n->executor;
-    struct attempt *a = base_open(&n->scope, sizeof *a, attempt_release);
+    struct attempt *a = scope_open(&n->scope, sizeof *a, attempt_release);
 
     a->node = n;
     a->run = *run;
@@ -78,9 +78,7 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
     telemetry_fds_init(&a->fds);
     telemetry_series_init(&a->series, 0);
     list_push_back(&x->attempts, &a->link);
-    if (map_add(&x->by_run, ulid_key(&a->run.id), a) != 0) {
-        base_out_of_memory("an attempt");
-    }
+    INSIST(map_add(&x->by_run, ulid_key(&a->run.id), a) == 0);
     x->remote_attempts += attempt_is_own(a) ? 0 : 1;
     x->remote_attempts_live += attempt_is_own(a) ? 0 : 1;
     executor_memory_follow(n);

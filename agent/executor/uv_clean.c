@@ -43,7 +43,7 @@ void executor_removals_tick(struct node *n)
 
 void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt)
 {
-    struct executor_removal *r = base_new(sizeof(*r), "a removal");
+    struct executor_removal *r = mem_zalloc(sizeof(*r));
 
     r->run = run;
     r->attempt = attempt;
@@ -125,9 +125,7 @@ void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt)
     char name[SANDBOX_DIR_CAP] = "";
 
     sandbox_dir_name(run, attempt, name);
-    if (buf_add(&n->executor->answers_gone, name, sizeof name) != 0) {
-        base_out_of_memory("a removal");
-    }
+    INSIST(buf_add(&n->executor->answers_gone, name, sizeof name) == 0);
     answers_tick(n);
 }
 
@@ -149,7 +147,7 @@ void executor_removals_init(struct node *n)
 
     list_init(&x->removals);
     buf_init(&x->answers_gone, SIZE_MAX / 2);
-    x->answers_job = base_alloc(&n->scope, sizeof *x->answers_job, answers_release);
+    x->answers_job = scope_alloc(&n->scope, sizeof *x->answers_job, answers_release);
     x->answers_job->dir = n->dirs.answers;
 }
 
@@ -216,7 +214,7 @@ static void on_looked_up(void *arg, int status, const struct run *run, bool own)
 
 void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt)
 {
-    struct orphan *o = base_open(&n->scope, sizeof(*o), NULL);
+    struct orphan *o = scope_open(&n->scope, sizeof(*o), NULL);
 
     *o = (struct orphan){ .node = n, .run = id, .attempt = attempt };
     n->executor->checking++;
@@ -269,7 +267,7 @@ static void look_up_payload(void *arg)
 
 static void check_payload(struct node *n, struct ulid run)
 {
-    struct stray_payload *p = base_open(&n->scope, sizeof *p, NULL);
+    struct stray_payload *p = scope_open(&n->scope, sizeof *p, NULL);
 
     *p = (struct stray_payload){ .node = n, .run = run };
     n->executor->checking++;

@@ -177,17 +177,18 @@ void attempt_choose_disk(struct attempt *a)
     const uint64_t bytes = size_disk(a, capacity_get_held_disk(capacity, a->run.id));
     /* Reserve the disk here: capacity_equip() skips an attempt that already has its devices. */
     (void)buf_addstr(&devices, str_of(capacity_devices_of(capacity, a->run.id)));
-    l->on_disk = bytes != 0 && buf_error(&devices) == 0 &&
-                 capacity_adopt_data(capacity, a->run.id, bytes, buf_str(&devices)) == 0;
-    l->disk_bytes = l->on_disk ? bytes : l->disk_bytes;
+    l->on_disk = bytes != 0 && buf_error(&devices) == 0;
+    if (l->on_disk) {
+        capacity_adopt_data(capacity, a->run.id, bytes, buf_str(&devices));
+        l->disk_bytes = bytes;
+    }
 }
 
 void attempt_hold_data(struct attempt *a, struct str devices)
 {
-    if (capacity_adopt_data(a->node->executor->capacity, a->run.id,
-                            capacity_disk_of(&a->run.limits), devices) == -ENOMEM) {
-        base_out_of_memory("the devices of a run");
-    }
+    capacity_adopt_data(a->node->executor->capacity, a->run.id, capacity_disk_of(&a->run.limits),
+                        devices);
+
     a->run.usage.devices[0] = '\0';
     run_add_devices(&a->run.usage, devices);
 }

@@ -1,7 +1,6 @@
 /* Starts and closes the executor, and publishes this machine's capabilities. */
 #include "agent/executor/uv_executor.h"
 
-#include <errno.h>
 #include <fcntl.h>
 #include <string.h>
 #include <unistd.h>
@@ -95,8 +94,8 @@ static void name_unfinished(struct node *n, const struct run *run)
             break;
         }
     }
-    if (last[0] != '\0' && buf_add(&n->executor->unfinished, last, sizeof last) == -ENOMEM) {
-        base_out_of_memory("the runs from before the restart");
+    if (last[0] != '\0') {
+        (void)buf_add(&n->executor->unfinished, last, sizeof last);
     }
 }
 
@@ -110,8 +109,7 @@ void executor_adopt(struct node *n)
         sandbox_dir_name(a->run.id, a->run.attempt, name);
         (void)buf_add(&x->unfinished, name, sizeof name);
     }
-    if (buf_error(&x->unfinished) == -ENOMEM ||
-        sandbox_client_adopt(n->launcher, buf_str(&x->unfinished)) != 0) {
+    if (sandbox_client_adopt(n->launcher, buf_str(&x->unfinished)) != 0) {
         n->on_broken(n->arg, "cannot get the list of running sandboxes from the launcher");
     }
     buf_release(&x->unfinished);
@@ -138,7 +136,7 @@ static void publish_capabilities(struct node *n, const struct facts_size *size)
 {
     const struct facts *f = &n->executor->facts;
     AUTO_BUF struct buf out = BUF_INIT(16 * 1024);
-    struct row_capability *c = base_new(sizeof(*c), "the capability row");
+    struct row_capability *c = mem_zalloc(sizeof(*c));
 
     c->size = *size;
     c->version = str_of(version_number);
@@ -221,7 +219,7 @@ static void sample_from_now(struct node *n)
 
 static int start(struct node *n, struct err *e)
 {
-    struct executor *x = base_new(sizeof *x, "the attempts");
+    struct executor *x = mem_zalloc(sizeof *x);
 
     n->executor = x;
     x->node = n;
@@ -236,15 +234,14 @@ static int start(struct node *n, struct err *e)
     map_init(&x->by_run, SIZE_MAX, sys_random_u64(), sys_random_u64());
     facts_build_for_node(&n->settings, &n->facts, n->class_id, &x->facts);
     x->own_facts = x->facts.len;
-    int rc = capacity_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->capacity);
-    rc = rc == 0 ? learn_start(n, e)
-                 : err_set(e, rc, "cannot set up the accounting of slots and memory for runs");
+    x->capacity = capacity_new(n->settings.node.name, sys_random_u64(), sys_random_u64());
+    int rc = learn_start(n, e);
     rc = rc == 0 ? sandbox_client_start(n->loop, n->launcher_fd, &executor_launcher_events, n,
                                         &n->launcher, e)
                  : rc;
-    rc = rc == 0 ? sandbox_dns_start(n->loop, n->launcher, n->settings.sandbox.nat_resolvers,
-                                     &x->dns, e)
-                 : rc;
+    if (rc == 0) {
+        x->dns = sandbox_dns_start(n->loop, n->launcher, n->settings.sandbox.nat_resolvers);
+    }
     if (rc == 0) {
         executor_data_start(n);
         scope_timer_start(&n->scope, &x->ping, PING_MS, PING_MS, on_ping, n);

@@ -54,8 +54,8 @@ void executor_on_body_kept(void *arg, struct job_body_key key)
 
 void attempt_set_payload(struct attempt *a, struct str bytes)
 {
-    if (bytes.n != 0 && body_of_bytes(bytes, &a->payload) != 0) {
-        base_out_of_memory("a payload");
+    if (bytes.n != 0) {
+        body_of_bytes(bytes, &a->payload);
     }
 }
 
@@ -64,7 +64,9 @@ int attempt_open_payload(const struct attempt *a, struct body *ret)
     char id[ULID_TEXT_CAP];
     struct str bytes;
 
-    return body_bytes(&a->payload, &bytes)
-               ? body_of_bytes(bytes, ret)
-               : body_of_file(a->node->dirs.spool, base_id_text(a->run.id, id), ret);
+    if (!body_bytes(&a->payload, &bytes)) {
+        return body_of_file(a->node->dirs.spool, base_id_text(a->run.id, id), ret);
+    }
+    body_of_bytes(bytes, ret);
+    return 0;
 }

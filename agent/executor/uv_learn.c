@@ -136,13 +136,11 @@ int learn_start(struct node *n, struct err *e)
         .k0 = sys_random_u64(),
         .k1 = sys_random_u64(),
     };
-    n->executor->learn = base_new(sizeof(struct learn), "what runs teach");
-    int rc = route_learn_new(&cfg, &n->executor->learn->model);
+    n->executor->learn = mem_zalloc(sizeof(struct learn));
+    n->executor->learn->model = route_learn_new(&cfg);
+    n->executor->learn->hold_timer = scope_alloc(&n->scope, sizeof(struct scope_timer), NULL);
+    int rc = learn_start_folding(n, learn_model(n));
     if (rc != 0) {
-        return err_set(e, rc, "cannot start learning the jobs' resource use");
-    }
-    n->executor->learn->hold_timer = base_alloc(&n->scope, sizeof(struct scope_timer), NULL);
-    if ((rc = learn_start_folding(n, learn_model(n))) != 0) {
         return err_set(e, rc, "cannot watch the cluster's shared state");
     }
     while (table_next(table_core(n->table), &walk, &row)) {
@@ -377,9 +375,6 @@ void learn_size(struct node *n, struct run *run)
         return;
     }
     known = mem_zalloc(sizeof *known);
-    if (known == NULL) {
-        return; /* out of memory: keep the default limits */
-    }
     bool any =
         route_learn_totals(learn_model(n), learn_name(run, true, name), learn_variant(run), known);
     if (any) {

@@ -29,8 +29,8 @@ void learn_limit_profiles(struct node *n, const struct job *job, struct run *run
 void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct json_w *w);
 bool learn_profile_json(struct node *n, struct str job, struct json_w *w);
 /* Writes the response of GET /v1/advice, for the nodes that are alive now. peak_runs: the mean
- * number of running attempts in the cluster's busiest hour. -ENOMEM. */
-int learn_advice_json(struct node *n, double peak_runs, struct json_w *w);
+ * number of running attempts in the cluster's busiest hour. */
+void learn_advice_json(struct node *n, double peak_runs, struct json_w *w);
 /* Computes what learned placement has saved on the nodes that are alive now. */
 struct route_savings;
 void learn_savings(const struct node *n, struct route_savings *ret);

@@ -32,8 +32,8 @@ static struct fleet fleet_of(const struct node *n)
     while (table_next(table_core(n->table), &walk, &row)) {
         cap++;
     }
-    struct fleet f = { .rows = base_new(cap * sizeof *f.rows, "capability rows"),
-                       .nodes = base_new(cap * sizeof *f.nodes, "nodes to advise on") };
+    struct fleet f = { .rows = mem_zalloc(cap * sizeof *f.rows),
+                       .nodes = mem_zalloc(cap * sizeof *f.nodes) };
     walk = (struct table_walk){ .type = TABLE_CAPABILITY };
     while (table_next(table_core(n->table), &walk, &row)) {
         const struct member *m = member_find(n, row.owner);
@@ -96,25 +96,22 @@ static void add_job(const struct node *n, struct route_advice *advice, struct st
     route_advice_add(advice, &asks);
 }
 
-int learn_advice_json(struct node *n, double peak_runs, struct json_w *w)
+void learn_advice_json(struct node *n, double peak_runs, struct json_w *w)
 {
     struct table_walk walk = { .type = TABLE_JOB };
     struct fleet fleet = fleet_of(n);
-    struct route_advice *advice = NULL;
+    struct route_advice *advice =
+        route_advice_new(learn_model(n), fleet.nodes, fleet.len, peak_runs);
     struct table_row_view row;
-    const int rc = route_advice_new(learn_model(n), fleet.nodes, fleet.len, peak_runs, &advice);
 
-    while (rc == 0 && table_next(table_core(n->table), &walk, &row)) {
+    while (table_next(table_core(n->table), &walk, &row)) {
         struct job *job = NULL;
         if (row_job_parse(row.key, row.value, &job, NULL) == 0) {
             add_job(n, advice, row.key, job);
         }
         job_free(job);
     }
-    if (rc == 0) {
-        route_advice_to_json(advice, w);
-    }
+    route_advice_to_json(advice, w);
     route_advice_free(advice);
     fleet_release(&fleet);
-    return rc;
 }

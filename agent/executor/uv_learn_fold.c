@@ -264,7 +264,7 @@ static void fold_departed_rows(void *arg)
 
 int learn_start_folding(struct node *n, struct route_learn *model)
 {
-    struct folding *x = base_alloc(&n->scope, sizeof *x, NULL);
+    struct folding *x = scope_alloc(&n->scope, sizeof *x, NULL);
     struct table_walk walk = { .type = TABLE_FOLD };
     struct table_row_view row;
 

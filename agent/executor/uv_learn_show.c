@@ -48,7 +48,7 @@ static void brand_add(struct route_brands *b, struct str class_id, struct str br
 /* Collects the processor brand of each node class from the capability rows. */
 static void brands_of(const struct node *n, struct route_brands *ret)
 {
-    struct row_capability *c = base_new(sizeof *c, "a capability row");
+    struct row_capability *c = mem_zalloc(sizeof *c);
     struct table_walk walk = { .type = TABLE_CAPABILITY };
     struct table_row_view row;
 
@@ -63,7 +63,7 @@ static void brands_of(const struct node *n, struct route_brands *ret)
 
 void learn_savings(const struct node *n, struct route_savings *ret)
 {
-    struct row_capability *c = base_new(sizeof *c, "a capability row");
+    struct row_capability *c = mem_zalloc(sizeof *c);
     struct table_walk walk = { .type = TABLE_CAPABILITY };
     struct route_fleet fleet = { .len = 0 };
     struct table_row_view row;

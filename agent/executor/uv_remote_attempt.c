@@ -112,9 +112,8 @@ static void note_write(const struct attempt *a, struct buf *out)
     peer_write_run_offer(&offer, &run, a->doc->job, payload);
     (void)buf_addf(out, "%s\n", a->owner);
     (void)buf_addstr(out, buf_str(&offer));
-    if (buf_error(&offer) != 0 || buf_error(out) != 0) {
-        base_out_of_memory("a note about a run");
-    }
+    INSIST(buf_error(&offer) == 0);
+    INSIST(buf_error(out) == 0);
 }
 
 static void note_remove(const struct attempt *a)
@@ -412,9 +411,6 @@ static struct attempt *remote_attempt_new(struct node *n, struct peer_offer *o, 
 {
     struct doc *doc = doc_new(TAKE(o->job));
 
-    if (doc == NULL) {
-        base_out_of_memory("a run of another node");
-    }
     struct attempt *a = attempt_new(n, &o->run, doc, owner, stage);
     attempt_set_payload(a, (struct str){ o->payload, o->payload_len });
     run_set_text(a->run.node, sizeof a->run.node, str_of(n->settings.node.name));
@@ -426,7 +422,7 @@ static void take(struct node *n, struct query *q, struct peer_offer *o, const ch
     struct attempt *a = remote_attempt_new(n, o, owner, ATTEMPT_NOTING);
 
     a->confirmed_ms = sys_boot_ms();
-    a->noting = base_alloc(scope_of(a), sizeof *a->noting, note_release);
+    a->noting = scope_alloc(scope_of(a), sizeof *a->noting, note_release);
     a->noting->dir = n->dirs.remote_attempts;
     sandbox_dir_name(a->run.id, a->run.attempt, a->noting->name);
     buf_init(&a->noting->note, 2 * PEER_MSG_MAX);
@@ -653,7 +649,7 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
 /* Responds with the attempts that this node has for `owner` and is not stopping. */
 static void list_attempts_of_owner(struct node *n, struct query *q, struct str owner)
 {
-    AUTO_MEM struct peer_about *v = base_new(PEER_MSG_LIST_MAX * sizeof *v, "a list of attempts");
+    AUTO_MEM struct peer_about *v = mem_zalloc(PEER_MSG_LIST_MAX * sizeof *v);
     const struct list *head = &n->executor->attempts;
     size_t len = 0;
 
@@ -670,7 +666,7 @@ static void list_attempts_of_owner(struct node *n, struct query *q, struct str o
 
 void executor_checked(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct peer_about *v = base_new(PEER_MSG_CHECK_MAX * sizeof *v, "a question about runs");
+    struct peer_about *v = mem_zalloc(PEER_MSG_CHECK_MAX * sizeof *v);
     struct err e = { .code = 0 };
     size_t len = 0;
 

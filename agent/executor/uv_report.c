@@ -322,7 +322,7 @@ void report_end(struct attempt *a)
     }
     a->call = peer_ignore_answer(a->call); /* a `started` report in flight is obsolete */
     if (!a->report.gathered && !gather_now(a)) {
-        a->gathering = base_alloc(scope_of(a), sizeof *a->gathering, gather_release);
+        a->gathering = scope_alloc(scope_of(a), sizeof *a->gathering, gather_release);
         a->gathering->dirs = a->node->dirs;
         a->gathering->id = a->run.id;
         a->gathering->attempt = a->run.attempt;

@@ -62,9 +62,6 @@ void executor_metrics(struct node *n, struct buf *out)
     struct telemetry_live *live = mem_calloc(n->executor->by_run.len + 1, sizeof *live);
     size_t count = 0;
 
-    if (live == NULL) {
-        return;
-    }
     LIST_EACH (pos, &n->executor->attempts) {
         const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         if (a->stage == ATTEMPT_RUNNING) {
@@ -246,12 +243,11 @@ void executor_samples_text(struct attempt *a, struct bytes *ret)
 void executor_samples_put(struct node *n, struct ulid run, uint32_t attempt, struct str text)
 {
     const struct job_body_key key = { run, JOB_BODY_SAMPLES, attempt };
-    struct samples_file *f = NULL;
 
-    if ((text.n <= JOB_BODY_MAX && job_store_stage_body(n->store, key, text, false) == 0) ||
-        (f = scope_open(&n->scope, sizeof(*f), samples_release)) == NULL) {
+    if (text.n <= JOB_BODY_MAX && job_store_stage_body(n->store, key, text, false) == 0) {
         return;
     }
+    struct samples_file *f = scope_open(&n->scope, sizeof(*f), samples_release);
     f->dir = n->dirs.samples;
     buf_init(&f->text, QUERY_TEXT_MAX);
     executor_samples_name(run, attempt, f->name);

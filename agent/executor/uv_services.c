@@ -190,7 +190,7 @@ static bool side_start(struct relay *r, struct side *side, int fd)
 static void relay_start(struct listener *l, int accepted)
 {
     struct executor_services *x = l->services;
-    struct relay *r = base_open(scope_of(x), sizeof *r, NULL);
+    struct relay *r = scope_open(scope_of(x), sizeof *r, NULL);
     struct service s;
 
     r->listener = l;
@@ -256,7 +256,7 @@ static struct executor_services *services_find(const struct node *n, struct ulid
 
 static struct executor_services *services_new(struct node *n, struct ulid sandbox, const char *job)
 {
-    struct executor_services *x = base_open(&n->scope, sizeof *x, NULL);
+    struct executor_services *x = scope_open(&n->scope, sizeof *x, NULL);
 
     x->node = n;
     x->sandbox = sandbox;

@@ -39,7 +39,7 @@ static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, str
         return err_say(e, rc, "secret '%s' is not an RSA private key in PEM without a passphrase",
                        name);
     }
-    return rc == -ENOMEM ? err_set(e, rc, "cannot decrypt the payload") : 0;
+    return rc == -ENOBUFS ? err_set(e, rc, "cannot decrypt the payload") : 0;
 }
 
 int attempt_secrets(struct attempt *a, struct buf *out, struct err *e)
@@ -53,8 +53,8 @@ int attempt_secrets(struct attempt *a, struct buf *out, struct err *e)
 
     a->decrypted = false;
     if (job->iron != NULL && job->worker.speaks == JOB_NO_WORKER) {
-        rc = job_iron_read(job, &iron) != 0 ? err_set(e, -ENOMEM, "cannot prepare the task's files")
-                                            : decrypt(a, iron.prefix, &plain, e);
+        job_iron_read(job, &iron);
+        rc = decrypt(a, iron.prefix, &plain, e);
     }
     if (job_iron_has_config(job)) {
         more[len++] = (struct sandbox_secret){ STR(JOB_IRON_CONFIG_FILE), iron.config, 0 };

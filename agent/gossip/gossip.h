@@ -136,7 +136,7 @@ void gossip_params_for(enum gossip_profile profile, struct gossip_params *ret);
 struct gossip_pool;
 
 /* Creates a pool of interned strings for names and metadata. A simulation shares one pool among all
- * its nodes. k0 and k1 are the hash key. Returns NULL if out of memory. */
+ * its nodes. k0 and k1 are the hash key. */
 struct gossip_pool *gossip_pool_new(uint64_t k0, uint64_t k1);
 /* Call after freeing the last core that uses the pool. Accepts NULL, and returns NULL. */
 struct gossip_pool *gossip_pool_free(struct gossip_pool *p);
@@ -182,7 +182,7 @@ enum gossip_failure {
     GOSSIP_FAIL_REFUSED,     /* the host refused the connection */
     GOSSIP_FAIL_UNREACHABLE, /* connecting timed out, or the host is unreachable */
     GOSSIP_FAIL_SILENT,      /* connected, but the reply was late, missing or malformed */
-    GOSSIP_FAIL_LOCAL,       /* a local cause: too many streams, no memory, or aborted */
+    GOSSIP_FAIL_LOCAL,       /* a local cause: too many streams, or aborted */
 };
 
 struct gossip_event {
@@ -277,10 +277,10 @@ struct gossip_effects {
 
 struct gossip;
 
-/* Returns 0, -EINVAL (a bad name, address or metadata), or -ENOMEM. */
+/* Returns 0 or -EINVAL (a bad name, address or metadata). */
 int gossip_new(const struct gossip_config *c, struct gossip **ret, struct err *e);
 struct gossip *gossip_free(struct gossip *g); /* accepts and returns NULL */
-/* Handles one event. Returns 0, or -ENOMEM if it was handled only in part, which is equivalent to
+/* Handles one event. Returns 0, or -ENOBUFS if it was handled only in part, which is equivalent to
  * packet loss. GOSSIP_EV_SEND can also fail with -ENOENT (no live member of ours has the name),
  * -EMSGSIZE or -EAGAIN. Bad input from the network never fails a step: it is counted and dropped.
  */

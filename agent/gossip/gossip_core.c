@@ -23,18 +23,8 @@ struct gossip_effect *gossip_fx(struct gossip *g, enum gossip_effect_type type)
 {
     if (g->fx_len == g->fx_cap) {
         size_t cap = g->fx_cap == 0 ? FX_FIRST : g->fx_cap * 2;
-        struct gossip_effect *fx = mem_realloc(g->fx, cap * sizeof(*fx));
-        if (fx == NULL) {
-            g->failed = true;
-            return NULL;
-        }
-        g->fx = fx;
-        size_t *at = mem_realloc(g->fx_at, cap * sizeof(*at));
-        if (at == NULL) {
-            g->failed = true;
-            return NULL;
-        }
-        g->fx_at = at;
+        g->fx = mem_realloc(g->fx, cap * sizeof(*g->fx));
+        g->fx_at = mem_realloc(g->fx_at, cap * sizeof(*g->fx_at));
         g->fx_cap = cap;
     }
     struct gossip_effect *fx = &g->fx[g->fx_len];
@@ -96,38 +86,17 @@ void gossip_changed(struct gossip *g, uint32_t slot, enum gossip_change change,
     }
 }
 
-static void forget_views_of(struct gossip *g, const struct gossip_str *s)
-{
-    size_t kept = 0;
-
-    for (size_t i = 0; i < g->fx_len; i++) {
-        if (g->fx[i].member.name.p != s->p && g->fx[i].member.meta.p != s->p) {
-            g->fx[kept] = g->fx[i];
-            g->fx_at[kept++] = g->fx_at[i];
-        }
-    }
-    g->fx_len = kept;
-}
-
-bool gossip_limbo(struct gossip *g, struct gossip_str *s)
+void gossip_limbo(struct gossip *g, struct gossip_str *s)
 {
     if (s == NULL) {
-        return true;
+        return;
     }
     if (g->limbo_len == g->limbo_cap) {
         size_t cap = g->limbo_cap == 0 ? FX_FIRST : g->limbo_cap * 2;
-        struct gossip_str **limbo = mem_realloc(g->limbo, cap * sizeof(*limbo));
-        if (limbo == NULL) {
-            g->failed = true;
-            forget_views_of(g, s);
-            gossip_str_put(g->pool, s);
-            return false;
-        }
-        g->limbo = limbo;
+        g->limbo = mem_realloc(g->limbo, cap * sizeof(*g->limbo));
         g->limbo_cap = cap;
     }
     g->limbo[g->limbo_len++] = s;
-    return true;
 }
 
 static void limbo_empty(struct gossip *g)
@@ -617,21 +586,18 @@ int gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_e
     *fx = (struct gossip_effects){ .v = g->fx, .len = g->fx_len };
     if (g->failed) {
         gossip_bump(g, GOSSIP_C_DROP_MEMORY);
-        rc = rc != 0 ? rc : -ENOMEM;
+        rc = rc != 0 ? rc : -ENOBUFS;
     }
     return rc;
 }
 
 /* --- creating and freeing --- */
 
-static int self_init(struct gossip *g, const struct gossip_config *c)
+static void self_init(struct gossip *g, const struct gossip_config *c)
 {
     struct gossip_str *meta = c->meta.n != 0 ? gossip_str_get(g->pool, c->meta) : NULL;
 
-    if ((c->meta.n != 0 && meta == NULL) || gossip_member_add(g, str_of(c->name)) != GOSSIP_SELF) {
-        gossip_str_put(g->pool, meta);
-        return -ENOMEM;
-    }
+    INSIST(gossip_member_add(g, str_of(c->name)) == GOSSIP_SELF);
     struct gossip_member *m = &g->m[GOSSIP_SELF];
     memcpy(m->ip, c->addr.ip, sizeof(m->ip));
     m->ip_len = c->addr.len;
@@ -639,7 +605,6 @@ static int self_init(struct gossip *g, const struct gossip_config *c)
     memcpy(m->vsn, c->vsn, sizeof(m->vsn));
     gossip_member_meta(g, GOSSIP_SELF, meta);
     gossip_member_state(g, GOSSIP_SELF, GOSSIP_ALIVE, 1);
-    return 0;
 }
 
 int gossip_new(const struct gossip_config *c, struct gossip **ret, struct err *e)
@@ -652,9 +617,6 @@ int gossip_new(const struct gossip_config *c, struct gossip **ret, struct err *e
                        c->name);
     }
     struct gossip *g = mem_zalloc(sizeof(*g));
-    if (g == NULL) {
-        return err_set(e, -ENOMEM, "cannot start gossip");
-    }
     g->magic = GOSSIP_MAGIC;
     g->p = c->params;
     g->pool = c->pool;
@@ -668,10 +630,7 @@ int gossip_new(const struct gossip_config *c, struct gossip **ret, struct err *e
     buf_init(&g->body, 64 * 1024);
     buf_init(&g->scratch, GOSSIP_STREAM_MAX);
     buf_init(&g->arena, ARENA_MAX);
-    if (self_init(g, c) != 0) {
-        gossip_free(g);
-        return err_set(e, -ENOMEM, "cannot start gossip");
-    }
+    self_init(g, c);
     g->tokens = 8;
     g->tokens_ms = g->now;
     g->probe_at = g->now + gossip_jitter(g, g->p.probe_interval_ms);

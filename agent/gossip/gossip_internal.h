@@ -50,7 +50,7 @@ struct gossip_pool {
     struct map map;
 };
 
-/* Interns s (at most 65535 bytes) and returns a new reference, or NULL if out of memory. */
+/* Interns s (at most 65535 bytes) and returns a new reference, or */
 struct gossip_str *gossip_str_get(struct gossip_pool *p, struct str s);
 /* Looks up an interned string without adding a reference. */
 struct gossip_str *gossip_str_find(const struct gossip_pool *p, struct str s);
@@ -304,30 +304,28 @@ unsigned gossip_limit(uint32_t n);
 /* --- gossip_core.c: effects and packets --- */
 
 struct gossip_effect *gossip_fx(struct gossip *g, enum gossip_effect_type type);
-/* Adds an effect to this step's list like gossip_fx(), with a copy of the bytes. Returns NULL if
- * out of memory. */
+/* Adds an effect to this step's list like gossip_fx(), with a copy of the bytes. */
 struct gossip_effect *gossip_fx_bytes(struct gossip *g, enum gossip_effect_type type,
                                       struct str bytes);
 void gossip_note(struct gossip *g, enum gossip_note note, uint32_t slot,
                  const struct gossip_addr *addr);
 void gossip_changed(struct gossip *g, uint32_t slot, enum gossip_change change,
                     enum gossip_state was);
-/* Releases a string reference at the next step, because effects may still point to the string. If
- * out of memory, releases it now, drops the effects that point to it, and returns false. */
-bool gossip_limbo(struct gossip *g, struct gossip_str *s);
+/* Releases a string reference at the next step, because effects may still point to the string. */
+void gossip_limbo(struct gossip *g, struct gossip_str *s);
 void gossip_packet_begin(struct gossip *g);
 void gossip_part(struct gossip *g, enum gossip_type type, const struct gossip_msg *m);
 /* Sends the packet. With piggyback, first fills its free space with queued broadcasts. */
 void gossip_packet_send(struct gossip *g, const struct gossip_addr *to, bool piggyback);
-/* Opens an outgoing stream. Returns false if there are too many, or if out of memory. */
+/* Opens an outgoing stream. Returns false if there are too many. */
 bool gossip_open(struct gossip *g, enum gossip_exchange_kind kind, const struct gossip_addr *to,
                  struct str bytes, uint64_t deadline_ms, uint32_t seq);
 
 /* --- gossip_members.c --- */
 
 uint32_t gossip_slot(const struct gossip *g, struct str name); /* or GOSSIP_NONE */
-/* Adds a member in the state dead, with incarnation 0. Returns its slot, or GOSSIP_NONE if out of
- * memory or if the list is full. */
+/* Adds a member in the state dead, with incarnation 0. Returns its slot, or GOSSIP_NONE if the list
+ * is full. */
 uint32_t gossip_member_add(struct gossip *g, struct str name);
 void gossip_reap(struct gossip *g);
 /* The only way to change a member's state or incarnation. It also updates the counts and the view

@@ -71,7 +71,7 @@ int gossip_keys_parse(struct str text, struct gossip_keys **ret, struct err *e)
     struct gossip_keys *k = mem_zalloc(sizeof(*k));
     struct str line;
     unsigned number = 0;
-    int rc = k == NULL ? err_set(e, -ENOMEM, "cannot load the gossip keys") : 0;
+    int rc = 0;
 
     while (rc == 0 && str_split(&text, '\n', &line)) {
         line = str_trim(line);

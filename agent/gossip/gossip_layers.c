@@ -173,9 +173,8 @@ static enum gossip_peel unpack(struct gossip_layers *l, size_t max, struct str *
         return GOSSIP_PEEL_MALFORMED;
     }
     buf_reset(&l->unpacked);
-    int rc = gossip_lzw_unpack(m.buf, max, &l->unpacked);
-    if (rc != 0) {
-        return rc == -ENOMEM ? GOSSIP_PEEL_MEMORY : GOSSIP_PEEL_LZW;
+    if (gossip_lzw_unpack(m.buf, max, &l->unpacked) != 0) {
+        return GOSSIP_PEEL_LZW;
     }
     *msg = buf_str(&l->unpacked);
     return msg->n != 0 && (uint8_t)msg->p[0] == GOSSIP_COMPRESSED ? GOSSIP_PEEL_LZW

@@ -125,9 +125,6 @@ int gossip_lzw_unpack(struct str in, size_t max, struct buf *out)
 {
     AUTO_MEM struct unpack *u = mem_alloc(sizeof(*u));
 
-    if (u == NULL) {
-        return -ENOMEM;
-    }
     u->in = in;
     u->at = 0;
     u->bits = 0;
@@ -214,9 +211,6 @@ int gossip_lzw_pack(struct str in, struct buf *out)
 {
     AUTO_MEM struct pack *k = mem_alloc(sizeof(*k));
 
-    if (k == NULL) {
-        return -ENOMEM;
-    }
     k->out = out;
     k->bits = 0;
     k->bits_len = 0;

@@ -53,26 +53,14 @@ uint32_t gossip_slot(const struct gossip *g, struct str name)
 
 /* --- allocating slots --- */
 
-static bool grow(struct gossip *g)
+static void grow(struct gossip *g)
 {
     uint32_t cap = g->m_cap == 0 ? FIRST_SLOTS : g->m_cap * 2;
-    AUTO_MEM uint32_t *index = mem_calloc((size_t)cap * 2, sizeof(*index));
-    struct gossip_member *m;
-    uint32_t *order;
-    struct gossip_peer **peers;
+    uint32_t *index = mem_calloc((size_t)cap * 2, sizeof(*index));
 
-    if (index == NULL || (m = mem_realloc(g->m, cap * sizeof(*m))) == NULL) {
-        return false;
-    }
-    g->m = m;
-    if ((order = mem_realloc(g->order, cap * sizeof(*order))) == NULL) {
-        return false;
-    }
-    g->order = order;
-    if ((peers = mem_realloc(g->peers, cap * sizeof(struct gossip_peer *))) == NULL) {
-        return false;
-    }
-    g->peers = peers;
+    g->m = mem_realloc(g->m, cap * sizeof(*g->m));
+    g->order = mem_realloc(g->order, cap * sizeof(*g->order));
+    g->peers = mem_realloc(g->peers, cap * sizeof(struct gossip_peer *));
     memset(g->peers + g->m_cap, 0, (cap - g->m_cap) * sizeof(struct gossip_peer *));
     g->m_cap = cap;
     for (uint32_t i = 0; i < g->m_len; i++) {
@@ -81,9 +69,8 @@ static bool grow(struct gossip *g)
         }
     }
     mem_free(g->index);
-    g->index = TAKE(index);
+    g->index = index;
     g->index_cap = cap * 2;
-    return true;
 }
 
 static uint32_t slot_take(struct gossip *g)
@@ -93,8 +80,8 @@ static uint32_t slot_take(struct gossip *g)
         g->free_slot = g->m[slot].cast;
         return slot;
     }
-    if (g->m_len == g->m_cap && !grow(g)) {
-        return GOSSIP_NONE;
+    if (g->m_len == g->m_cap) {
+        grow(g);
     }
     return g->m_len++;
 }
@@ -107,12 +94,7 @@ uint32_t gossip_member_add(struct gossip *g, struct str name)
         return GOSSIP_NONE;
     }
     struct gossip_str *s = gossip_str_get(g->pool, name);
-    uint32_t slot = s != NULL ? slot_take(g) : GOSSIP_NONE;
-    if (slot == GOSSIP_NONE) {
-        gossip_str_put(g->pool, s);
-        g->failed = true;
-        return GOSSIP_NONE;
-    }
+    uint32_t slot = slot_take(g);
     g->m[slot] = (struct gossip_member){ .name = s, .state = GOSSIP_DEAD, .changed_ms = g->now };
     g->counts[GOSSIP_DEAD]++;
     index_put(g->index, g->index_cap, s->hash, slot);
@@ -135,8 +117,8 @@ static void slot_release(struct gossip *g, uint32_t slot)
     g->peers[slot] = mem_free(g->peers[slot]);
     g->counts[m->state]--;
     index_remove(g, m->name);
-    (void)gossip_limbo(g, m->name);
-    (void)gossip_limbo(g, m->meta);
+    gossip_limbo(g, m->name);
+    gossip_limbo(g, m->meta);
     *m = (struct gossip_member){ .cast = g->free_slot };
     g->free_slot = slot + 1;
 }
@@ -228,7 +210,7 @@ void gossip_member_meta(struct gossip *g, uint32_t slot, struct gossip_str *meta
     if (live(m)) {
         g->foreign -= gossip_is_ours(m) ? 0 : 1;
     }
-    (void)gossip_limbo(g, m->meta);
+    gossip_limbo(g, m->meta);
     m->meta = meta;
     if (live(m)) {
         g->foreign += gossip_is_ours(m) ? 0 : 1;

@@ -9,9 +9,7 @@ static const uint64_t id_k0 = 0x6d656d6265727368, id_k1 = 0x6970206f66206f6e;
 struct gossip_pool *gossip_pool_new(uint64_t k0, uint64_t k1)
 {
     struct gossip_pool *p = mem_zalloc(sizeof(*p));
-    if (p != NULL) {
-        map_init(&p->map, SIZE_MAX / 64, k0, k1);
-    }
+    map_init(&p->map, SIZE_MAX / 64, k0, k1);
     return p;
 }
 
@@ -38,18 +36,13 @@ struct gossip_str *gossip_str_get(struct gossip_pool *p, struct str s)
         return g;
     }
     g = mem_alloc(sizeof(*g) + s.n + 1);
-    if (g == NULL) {
-        return NULL;
-    }
     g->refs = 1;
     g->n = (uint16_t)s.n;
     memcpy(g->p, s.p, s.n);
     g->p[s.n] = '\0';
     g->hash = (uint32_t)map_hash(p->map.k0, p->map.k1, s.p, s.n);
     g->id = map_hash(id_k0, id_k1, s.p, s.n);
-    if (map_add(&p->map, gossip_str_of(g), g) != 0) {
-        return mem_free(g);
-    }
+    INSIST(map_add(&p->map, gossip_str_of(g), g) == 0);
     return g;
 }
 

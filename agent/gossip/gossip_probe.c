@@ -174,7 +174,7 @@ static bool target_gone(const struct gossip *g, const struct gossip_probe *p)
 
 static void probe_end(struct gossip *g, struct gossip_probe *p)
 {
-    (void)gossip_limbo(g, p->name);
+    gossip_limbo(g, p->name);
     *p = (struct gossip_probe){ .active = false };
 }
 

@@ -390,7 +390,7 @@ static void periodic_due(struct gossip *g)
 
 static void lost_remove(struct gossip *g, uint32_t i)
 {
-    (void)gossip_limbo(g, g->lost[i].name);
+    gossip_limbo(g, g->lost[i].name);
     g->lost[i] = g->lost[--g->lost_len];
 }
 
@@ -417,19 +417,10 @@ static void lost_put(struct gossip *g, struct str name, const struct gossip_addr
     }
     if (g->lost_len == g->lost_cap) {
         uint32_t cap = g->lost_cap == 0 ? 8 : g->lost_cap * 2;
-        struct gossip_lost *lost = mem_realloc(g->lost, cap * sizeof(*lost));
-        if (lost == NULL) {
-            g->failed = true;
-            return;
-        }
-        g->lost = lost;
+        g->lost = mem_realloc(g->lost, cap * sizeof(*g->lost));
         g->lost_cap = cap;
     }
     struct gossip_str *s = gossip_str_get(g->pool, name);
-    if (s == NULL) {
-        g->failed = true;
-        return;
-    }
     g->lost[g->lost_len++] = (struct gossip_lost){ .name = s, .addr = *addr, .since_s = since_s };
 }
 

@@ -61,7 +61,7 @@ static void cast_release(struct gossip *g, uint32_t i)
     struct gossip_cast *c = &g->casts[i];
 
     g->m[c->slot].cast = 0;
-    (void)gossip_limbo(g, c->from);
+    gossip_limbo(g, c->from);
     *c = (struct gossip_cast){ .next = g->casts_free, .slot = GOSSIP_NONE };
     g->casts_free = i + 1;
     g->casts_used--;
@@ -76,11 +76,7 @@ static uint32_t cast_take(struct gossip *g)
     }
     if (g->casts_len == g->casts_cap) {
         uint32_t cap = g->casts_cap == 0 ? 8 : g->casts_cap * 2;
-        struct gossip_cast *c = mem_realloc(g->casts, cap * sizeof(*c));
-        if (c == NULL) {
-            return GOSSIP_NONE;
-        }
-        g->casts = c;
+        g->casts = mem_realloc(g->casts, cap * sizeof(*g->casts));
         g->casts_cap = cap;
     }
     return g->casts_len++;
@@ -141,10 +137,6 @@ void gossip_queue_put(struct gossip *g, uint32_t slot, enum gossip_type kind, ui
 
     gossip_queue_drop(g, slot);
     uint32_t i = cast_take(g);
-    if (i == GOSSIP_NONE) {
-        g->failed = true;
-        return;
-    }
     if (g->casts_used == 0) {
         /* The queue was empty, so schedule the next round as early as the interval allows. */
         uint64_t next = g->gossiped_ms + g->p.gossip_interval_ms;

@@ -80,7 +80,7 @@ void gossip_suspicion_end(struct gossip *g, uint32_t slot)
     g->m[last->slot].suspicion = last->index + 1;
     g->m[slot].suspicion = 0;
     for (unsigned i = 0; i < s->accusers_len; i++) {
-        (void)gossip_limbo(g, s->accusers[i]);
+        gossip_limbo(g, s->accusers[i]);
     }
     mem_free(s);
 }
@@ -140,20 +140,10 @@ static void suspicion_start(struct gossip *g, uint32_t slot, struct gossip_str *
     uint32_t log = gossip_log10_milli(n > 0 ? n : 1);
     struct gossip_suspicion *s = mem_zalloc(sizeof(*s));
 
-    if (s != NULL && g->sus_len == g->sus_cap) {
+    if (g->sus_len == g->sus_cap) {
         uint32_t cap = g->sus_cap == 0 ? 8 : g->sus_cap * 2;
-        struct gossip_suspicion **sus =
-            mem_realloc(g->sus, cap * sizeof(struct gossip_suspicion *));
-        if (sus == NULL) {
-            s = mem_free(s);
-        } else {
-            g->sus = sus;
-            g->sus_cap = cap;
-        }
-    }
-    if (s == NULL) {
-        g->failed = true; /* the member stays suspect, and the next accusation tries again */
-        return;
+        g->sus = mem_realloc(g->sus, cap * sizeof(struct gossip_suspicion *));
+        g->sus_cap = cap;
     }
     s->slot = slot;
     s->start_ms = g->now;
@@ -163,12 +153,7 @@ static void suspicion_start(struct gossip *g, uint32_t slot, struct gossip_str *
     s->max_ms = s->min_ms * g->p.suspicion_max_mult;
     accuser_add(s, from);
     heap_node_init(&s->node);
-    if (heap_push(&g->suspicions, &s->node, verdict_ms(g, s)) != 0) {
-        gossip_str_put(g->pool, from);
-        mem_free(s);
-        g->failed = true;
-        return;
-    }
+    INSIST(heap_push(&g->suspicions, &s->node, verdict_ms(g, s)) == 0);
     s->index = g->sus_len;
     g->sus[g->sus_len++] = s;
     g->m[slot].suspicion = g->sus_len;
@@ -204,7 +189,7 @@ void gossip_suspicions_due(struct gossip *g)
                                       .from = gossip_str_of(g->m[GOSSIP_SELF].name),
                                       .incarnation = g->m[slot].incarnation };
         gossip_bump(g, GOSSIP_C_DIED);
-        /* Schedule a retry, in case gossip_on_dead() runs out of memory. */
+        /* gossip_on_dead() ends the suspicion. If it ignores the message, try again later. */
         heap_update(&g->suspicions, n, g->now + g->p.probe_interval_ms);
         gossip_on_dead(g, &m);
         if (gossip_deaf(g) ||
@@ -353,15 +338,9 @@ static void alive_take(struct gossip *g, uint32_t slot, const struct gossip_msg 
     struct gossip_member *m = &g->m[slot];
     enum gossip_state was = (enum gossip_state)m->state;
     bool other_meta = !str_eq(gossip_str_of(m->meta), a->meta);
-    struct gossip_str *meta = NULL;
 
     if (other_meta) {
-        meta = a->meta.n != 0 ? gossip_str_get(g->pool, a->meta) : NULL;
-        if (meta == NULL && a->meta.n != 0) {
-            g->failed = true;
-            return;
-        }
-        gossip_member_meta(g, slot, meta);
+        gossip_member_meta(g, slot, a->meta.n != 0 ? gossip_str_get(g->pool, a->meta) : NULL);
     }
     gossip_suspicion_end(g, slot);
     memcpy(m->ip, a->addr.b, sizeof(m->ip));
@@ -458,13 +437,12 @@ static struct gossip_str *accuser(struct gossip *g, const struct gossip_msg *m)
 }
 
 /* Returns the interned name of the accuser (m->from), member or not, so that the message can be
- * forwarded unchanged. The reference is released at the next step. Returns NULL if out of memory.
- */
+ * forwarded unchanged. The reference is released at the next step. */
 static struct gossip_str *sayer(struct gossip *g, const struct gossip_msg *m)
 {
     struct gossip_str *s = gossip_str_get(g->pool, m->from);
-    g->failed = g->failed || s == NULL;
-    return gossip_limbo(g, s) ? s : NULL;
+    gossip_limbo(g, s);
+    return s;
 }
 
 static void confirm(struct gossip *g, uint32_t slot, const struct gossip_msg *m)
@@ -499,21 +477,14 @@ void gossip_on_suspect(struct gossip *g, const struct gossip_msg *m)
         confirm(g, slot, m);
         return;
     }
-    /* The member is suspect but has no suspicion record if suspicion_start() ran out of memory. */
-    bool again = g->m[slot].state == GOSSIP_SUSPECT;
-    if (g->m[slot].state != GOSSIP_ALIVE && !again) {
+    if (g->m[slot].state != GOSSIP_ALIVE) {
         return;
     }
     struct gossip_str *from = sayer(g, m);
-    if (from == NULL) {
-        return;
-    }
     gossip_queue_put(g, slot, GOSSIP_MSG_SUSPECT, m->incarnation, from);
     gossip_member_state(g, slot, GOSSIP_SUSPECT, m->incarnation);
     suspicion_start(g, slot, from);
-    if (!again) {
-        gossip_changed(g, slot, GOSSIP_SUSPECTED, GOSSIP_ALIVE);
-    }
+    gossip_changed(g, slot, GOSSIP_SUSPECTED, GOSSIP_ALIVE);
     if (from != g->m[GOSSIP_SELF].name) {
         gossip_confirm(g, slot);
     }
@@ -602,9 +573,6 @@ void gossip_on_dead(struct gossip *g, const struct gossip_msg *m)
     }
     bool went = str_eq(m->node, m->from);
     struct gossip_str *from = sayer(g, m);
-    if (from == NULL) {
-        return;
-    }
     gossip_suspicion_end(g, slot);
     gossip_queue_put(g, slot, GOSSIP_MSG_DEAD, m->incarnation, from);
     gossip_member_state(g, slot, went ? GOSSIP_LEFT : GOSSIP_DEAD, m->incarnation);

@@ -56,7 +56,7 @@ static const struct {
     [GOSSIP_C_DROP_INCARNATION] = { "dropped_incarnation_total", "Impossible incarnations." },
     [GOSSIP_C_DROP_FULL] = { "dropped_full_total", "Things for which there was no place." },
     [GOSSIP_C_DROP_VERSION] = { "dropped_version_total", "Views refused for their versions." },
-    [GOSSIP_C_DROP_MEMORY] = { "dropped_memory_total", "Steps that lacked memory." },
+    [GOSSIP_C_DROP_MEMORY] = { "dropped_memory_total", "Steps that overflowed a buffer." },
 };
 
 static const char *name_of(const char *const *names, size_t n, unsigned i)

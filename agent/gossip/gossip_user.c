@@ -60,17 +60,17 @@ int gossip_user_send(struct gossip *g, const struct gossip_event *ev)
     }
     (void)buf_addstr(&head, buf_str(&b));
     if (buf_error(&b) != 0 || buf_error(&head) != 0) {
-        return -ENOMEM;
+        return -ENOBUFS;
     }
     if (!small || ev->reliable) {
         if (!gossip_open(g, GOSSIP_X_USER, &to, buf_str(&head), g->now + g->p.stream_timeout_ms,
                          0)) {
-            return g->failed ? -ENOMEM : -EAGAIN;
+            return g->failed ? -ENOBUFS : -EAGAIN;
         }
     } else {
         struct gossip_effect *fx = gossip_fx_bytes(g, GOSSIP_FX_PACKET, buf_str(&head));
         if (fx == NULL) {
-            return -ENOMEM;
+            return -ENOBUFS;
         }
         fx->to = to;
         gossip_bump(g, GOSSIP_C_PACKETS_OUT);
@@ -120,10 +120,6 @@ static struct gossip_peer *peer_of(struct gossip *g, uint32_t slot)
     if (g->peers[slot] == NULL) {
         g->peers[slot] = mem_zalloc(sizeof(*g->peers[slot]));
     }
-    if (g->peers[slot] == NULL) {
-        g->failed = true;
-        return NULL;
-    }
     /* Adopt the boot id in the sender's metadata, even if it is lower than the one we have. That
      * rejects messages from before the sender's restart, and still works after its clock was set
      * back. */
@@ -165,10 +161,10 @@ void gossip_on_user(struct gossip *g, struct str bytes)
         return;
     }
     struct gossip_peer *p = peer_of(g, slot);
-    if (p != NULL && p->reported != 0 && p->reported != boot) {
+    if (p->reported != 0 && p->reported != boot) {
         gossip_boot_differs(g, slot);
     }
-    if (p == NULL || !fresh(p, boot, number)) {
+    if (!fresh(p, boot, number)) {
         gossip_bump(g, GOSSIP_C_DROP_STALE);
         return;
     }

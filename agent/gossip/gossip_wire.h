@@ -101,7 +101,7 @@ bool gossip_parts_next(struct gossip_parts *p, struct str *ret);
 /* Appends the decompressed data to out. Errors: -EBADMSG (invalid, or no end code), -EFBIG (more
  * than max bytes), or out's error. */
 int gossip_lzw_unpack(struct str in, size_t max, struct buf *out);
-/* Appends the compressed data to out. Errors: -ENOMEM, or out's error. */
+/* Appends the compressed data to out. Errors: or out's error. */
 int gossip_lzw_pack(struct str in, struct buf *out);
 
 /* zlib's CRC-32. */

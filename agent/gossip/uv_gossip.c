@@ -51,15 +51,12 @@ static void report(struct gossip_shell *s, const struct gossip_effect *fx)
 {
     bool message = fx->type == GOSSIP_FX_MESSAGE;
     const struct gossip_view *v = &fx->member;
-    struct gossip_published *t = NULL;
 
-    if (s->reported_len < GOSSIP_PUBLISHED_MAX) {
-        t = mem_alloc(sizeof(*t) + v->name.n + v->meta.n + fx->bytes.n + 1);
-    }
-    if (t == NULL) {
+    if (s->reported_len >= GOSSIP_PUBLISHED_MAX) {
         s->reported_drops++;
         return;
     }
+    struct gossip_published *t = mem_alloc(sizeof(*t) + v->name.n + v->meta.n + fx->bytes.n + 1);
     *t = (struct gossip_published){
         .message = message, .change = fx->change, .channel = fx->channel, .view = *v
     };
@@ -174,13 +171,11 @@ static void save_start(struct gossip_shell *s)
     }
     s->save_wanted = false;
     s->save = scope_alloc(&s->scope, sizeof *s->save + s->save_next.len, NULL);
-    if (s->save != NULL) {
-        (void)str_copy(s->save->file, sizeof s->save->file, str_of(s->file));
-        s->save->len = s->save_next.len;
-        memcpy(s->save->text, buf_cstr(&s->save_next), s->save_next.len);
-        s->saving = true;
-        SCOPE_WORK(&s->save, save_work, save_done, s);
-    }
+    (void)str_copy(s->save->file, sizeof s->save->file, str_of(s->file));
+    s->save->len = s->save_next.len;
+    memcpy(s->save->text, buf_cstr(&s->save_next), s->save_next.len);
+    s->saving = true;
+    SCOPE_WORK(&s->save, save_work, save_done, s);
 }
 
 static void remember(struct gossip_shell *s, struct str text)
@@ -280,9 +275,6 @@ static void on_tick(struct loop_timer *t)
 
     s->tick_at = 0;
     (void)gossip_shell_step(s, &ev);
-    if (s->accept_pending) {
-        gossip_stream_accept(s);
-    }
 }
 
 void gossip_shell_dropped(struct gossip_shell *s, enum gossip_peel why,
@@ -389,9 +381,6 @@ static int core_start(struct gossip_shell *s, const struct gossip_options *opt,
                                .overhead = gossip_layers_overhead(&s->layers) };
 
     s->pool = gossip_pool_new(sys_random_u64(), sys_random_u64());
-    if (s->pool == NULL) {
-        return err_set(e, -ENOMEM, "cannot start gossip");
-    }
     int rc = advertised(s, bound, &c.addr, e);
     if (rc != 0) {
         return rc;
@@ -413,9 +402,6 @@ static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret
     struct gossip_addr bound;
     uint8_t nonce[GOSSIP_NONCE_PREFIX];
 
-    if (s == NULL) {
-        return err_set(e, -ENOMEM, "cannot start gossip");
-    }
     list_init(&s->reported);
     list_init(&s->streams);
     s->loop = opt->loop;

@@ -55,7 +55,7 @@ void gossip_shell_leave(struct gossip_shell *s, void (*on_left)(void *arg), void
 /* Sends a user message to the named member. A small message goes by UDP and may be lost, unless
  * `reliable` is set. Other messages each use a stream: they arrive at most once, in any order, and
  * may be lost if the member dies. Errors: -ENOENT (no live member of ours has the name), -EMSGSIZE
- * (over GOSSIP_USER_MAX), -EAGAIN (too many open streams), -ENOMEM. */
+ * (over GOSSIP_USER_MAX), -EAGAIN (too many open streams), -ENOBUFS. */
 int gossip_shell_send(struct gossip_shell *s, struct str name, uint8_t channel, const void *p,
                       size_t n, bool reliable);
 /* Replaces this node's metadata. m->boot is ignored. */

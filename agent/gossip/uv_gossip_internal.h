@@ -85,7 +85,6 @@ struct gossip_shell {
 
     struct list streams;
     uint32_t next_in;
-    bool accept_pending; /* accepting failed for lack of memory; retry at the next tick */
     unsigned in_len, out_len;
     size_t in_bytes; /* bytes buffered by incoming streams */
 

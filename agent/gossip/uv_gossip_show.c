@@ -89,7 +89,7 @@ void gossip_shell_json(const struct gossip_shell *s, struct json_w *w)
     }
     struct gossip_view *all = mem_calloc(n + 1, sizeof(*all));
     uint32_t len = 0;
-    while (all != NULL && len < n && gossip_next(s->core, &at, &v)) {
+    while (len < n && gossip_next(s->core, &at, &v)) {
         all[len++] = v;
     }
     json_w_arr(w);
@@ -137,6 +137,6 @@ void gossip_shell_metrics(const struct gossip_shell *s, struct buf *out)
     metric(out, "send_dropped_total", "counter", "Datagrams that the kernel did not take.",
            s->send_drops);
     metric(out, "streams_dropped_total", "counter", "Streams refused or cut off.", s->stream_drops);
-    metric(out, "callbacks_dropped_total", "counter", "News that found no memory.",
+    metric(out, "callbacks_dropped_total", "counter", "News that found the queue full.",
            s->reported_drops);
 }

@@ -106,9 +106,6 @@ static struct stream *stream_new(struct gossip_shell *s, bool ours)
 {
     struct stream *st = mem_zalloc(sizeof(*st));
 
-    if (st == NULL) {
-        return NULL;
-    }
     loop_owner_init(&st->owner, s->loop, stream_closed);
     loop_hold(&s->owner);
     st->shell = s;
@@ -261,11 +258,6 @@ void gossip_stream_accept(struct gossip_shell *s)
     struct sockaddr_storage sa;
     int n = sizeof(sa);
 
-    /* libuv reports no more connections until this one is accepted, so the next tick must retry. */
-    s->accept_pending = st == NULL;
-    if (st == NULL) {
-        return;
-    }
     if (uv_accept((uv_stream_t *)&s->listener, (uv_stream_t *)&st->tcp) != 0 ||
         s->in_len > GOSSIP_STREAMS_MAX || s->leaving ||
         uv_tcp_getpeername(&st->tcp, (struct sockaddr *)&sa, &n) != 0 ||

@@ -55,7 +55,7 @@ __attribute__((format(printf, 3, 4))) static void add_problem(struct report *r,
 
 /* ---- files and names ---- */
 
-static int parse_files(struct report *r)
+static void parse_files(struct report *r)
 {
     for (size_t i = 0; i < r->c->len; i++) {
         const struct cdi_text *t = &r->c->texts[i];
@@ -65,14 +65,10 @@ static int parse_files(struct report *r)
             continue;
         }
         int rc = hardware_cdi_parse(t, &r->docs[i], &why);
-        if (rc == -ENOMEM) {
-            return rc;
-        }
         if (rc != 0) {
             add_problem(r, t, "%s", err_text(&why));
         }
     }
-    return 0;
 }
 
 static struct str kind_of(const struct report *r, size_t file)
@@ -412,14 +408,12 @@ static void write_device(struct report *r, size_t first)
 
 /* ---- all devices ---- */
 
-static int visit_kind(struct report *r, void (*visit)(struct report *r, size_t first))
+static void visit_kind(struct report *r, void (*visit)(struct report *r, size_t first))
 {
-    int rc = hardware_cdi_count(r->names, r->names_len, &r->looks);
+    hardware_cdi_count(r->names, r->names_len, &r->looks);
 
-    if (rc == 0) {
-        check_names(r);
-    }
-    for (size_t i = 0; i < r->names_len && rc == 0; i++) {
+    check_names(r);
+    for (size_t i = 0; i < r->names_len; i++) {
         const struct cdi_name *n = &r->names[i];
         if (n->rival != NULL) {
             add_problem(r, n->rival, "%s has the name '%s' too; remove one of the two",
@@ -440,17 +434,15 @@ static int visit_kind(struct report *r, void (*visit)(struct report *r, size_t f
     for (size_t i = 0; i < r->names_len; i++) {
         r->names[i].nodes = mem_free(r->names[i].nodes);
     }
-    return rc != 0 ? rc : r->looks.error;
 }
 
-static int visit_devices(struct report *r, void (*visit)(struct report *r, size_t first))
+static void visit_devices(struct report *r, void (*visit)(struct report *r, size_t first))
 {
     size_t kinds = 0;
-    int rc = 0;
 
     r->kind = STR("");
     r->devices_len = r->all_names_len = 0;
-    while (rc == 0 && next_kind(r)) {
+    while (next_kind(r)) {
         r->names_len = 0;
         for (size_t i = 0; i < r->c->len; i++) {
             if (!str_eq(kind_of(r, i), r->kind)) {
@@ -464,22 +456,20 @@ static int visit_devices(struct report *r, void (*visit)(struct report *r, size_
             }
         }
         kinds += r->names_len != 0 ? 1 : 0;
-        rc = visit_kind(r, visit);
+        visit_kind(r, visit);
     }
-    return rc;
 }
 
-static int write_devices(struct report *r)
+static void write_devices(struct report *r)
 {
     const size_t problems_len = r->problems_len;
-    int rc = visit_devices(r, note_card);
+    visit_devices(r, note_card);
 
     r->problems_len = problems_len; /* The second pass finds the same problems again. */
     hardware_cdi_cards_settle(&r->cards);
     json_kv_arr(r->w, "devices");
-    rc = rc != 0 ? rc : visit_devices(r, write_device);
+    visit_devices(r, write_device);
     json_w_end(r->w);
-    return rc;
 }
 
 static void write_problems(const struct report *r)
@@ -498,20 +488,15 @@ int hardware_cdi_report(const struct hardware_cdi *c, const struct hardware_cdi_
                         struct str unhealthy, const char *kept, struct json_w *w, struct err *e)
 {
     AUTO_MEM struct report *r = mem_zalloc(sizeof *r);
-    if (r == NULL) {
-        return err_set(e, -ENOMEM, "cannot list the CDI devices");
-    }
     r->c = c;
     r->unhealthy = unhealthy;
     r->kept = str_of(kept);
     r->w = w;
     hardware_cdi_lookups_init(&r->looks, host);
-    int rc = parse_files(r);
-    rc = rc != 0 ? rc : write_devices(r);
-    if (rc == 0) {
-        write_problems(r);
-        rc = buf_error(w->out);
-    }
+    parse_files(r);
+    write_devices(r);
+    write_problems(r);
+    int rc = buf_error(w->out);
     hardware_cdi_lookups_release(&r->looks);
     for (size_t i = 0; i < c->len; i++) {
         json_free(r->docs[i]);

@@ -49,8 +49,7 @@ struct hardware_cdi_host {
 /* Parses the texts, and writes the members "devices" and "device_problems" (see README.md) into the
  * open JSON object. `unhealthy` has one name per line; `kept` (the setting devices.not, may be
  * NULL) has comma-separated names. Devices with such a name, "kind=name" or just "name", are marked
- * unusable. Bad files are not an error. After -ENOMEM or -ENOBUFS (w's buffer is full), discard the
- * output. */
+ * unusable. Bad files are not an error. After -ENOBUFS (w's buffer is full), discard the output. */
 int hardware_cdi_report(const struct hardware_cdi *c, const struct hardware_cdi_host *host,
                         struct str unhealthy, const char *kept, struct json_w *w, struct err *e);
 

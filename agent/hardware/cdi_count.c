@@ -1,7 +1,6 @@
 /* Works out which devices the names of one kind stand for. Each name has a set of device nodes.
  * Names with equal sets are one device, and a name whose set contains another set is a "sum", a
  * group of devices. */
-#include <errno.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 
@@ -43,20 +42,17 @@ static bool has(const struct cdi_name *set, uint64_t id)
 
 /* Fills set->nodes with the sorted ids of the deviceNodes in `edits`, a containerEdits object,
  * except for those that `without` has. */
-static int collect(struct cdi_name *set, const struct json *edits, const struct cdi_name *without,
-                   struct cdi_lookups *looks)
+static void collect(struct cdi_name *set, const struct json *edits, const struct cdi_name *without,
+                    struct cdi_lookups *looks)
 {
     const struct json *list = hardware_cdi_list(edits, "deviceNodes");
     size_t len = 0;
 
     set->nodes_len = 0;
     if (list->count == 0) {
-        return 0;
+        return;
     }
     set->nodes = mem_calloc(list->count, sizeof *set->nodes);
-    if (set->nodes == NULL) {
-        return -ENOMEM;
-    }
     JSON_EACH (node, list) {
         set->nodes[len++] = hardware_cdi_node_id(node, looks);
     }
@@ -68,23 +64,20 @@ static int collect(struct cdi_name *set, const struct json *edits, const struct 
             set->nodes[set->nodes_len++] = id;
         }
     }
-    return 0;
 }
 
-static int collect_all(struct cdi_name *names, size_t len, struct cdi_lookups *looks)
+static void collect_all(struct cdi_name *names, size_t len, struct cdi_lookups *looks)
 {
     struct cdi_name common = { .nodes = NULL };
-    int rc = 0;
 
-    for (size_t i = 0; i < len && rc == 0; i++) {
+    for (size_t i = 0; i < len; i++) {
         if (i == 0 || names[i].file != names[i - 1].file) {
             common.nodes = mem_free(common.nodes);
-            rc = collect(&common, names[i].common, NULL, looks);
+            collect(&common, names[i].common, NULL, looks);
         }
-        rc = rc != 0 ? rc : collect(&names[i], names[i].own, &common, looks);
+        collect(&names[i], names[i].own, &common, looks);
     }
     mem_free(common.nodes);
-    return rc;
 }
 
 /* Returns true if `part` has device nodes and `whole` has all of them. Nodes whose id has a flag in
@@ -137,12 +130,9 @@ static void mark_divided(struct cdi_name *names, size_t len)
     }
 }
 
-int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *looks)
+void hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *looks)
 {
-    int rc = collect_all(names, len, looks);
-    if (rc != 0) {
-        return rc;
-    }
+    collect_all(names, len, looks);
     mark_divided(names, len);
     for (size_t i = 0; i < len; i++) {
         struct cdi_name *n = &names[i];
@@ -162,7 +152,6 @@ int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *l
             }
         }
     }
-    return 0;
 }
 
 bool hardware_cdi_sum_has(const struct cdi_name *sum, const struct cdi_name *device)

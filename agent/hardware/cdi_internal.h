@@ -34,8 +34,7 @@ struct hardware_cdi {
 /* ---- one file (cdi_file.c) ---- */
 
 /* Parses a CDI file as JSON or YAML, and checks the names and types of all JSON members, so that
- * other code can rely on them. After any error other than -ENOMEM, e says what is wrong with the
- * file. */
+ * other code can rely on them. After any error other than e says what is wrong with the file. */
 int hardware_cdi_parse(const struct cdi_text *t, struct json_doc **ret_doc, struct err *e);
 /* Finds a member case-insensitively, as Go's JSON decoder does. Returns NULL if it is missing or
  * null. */
@@ -70,7 +69,6 @@ struct cdi_lookups {
     const struct hardware_cdi_host *host;
     struct map seen;         /* from a path to its struct cdi_lookup */
     struct cdi_lookup spare; /* holds a result that could not be cached */
-    int error;               /* -ENOMEM once an allocation has failed */
 };
 
 void hardware_cdi_lookups_init(struct cdi_lookups *l, const struct hardware_cdi_host *host);
@@ -121,9 +119,8 @@ struct cdi_name {
 uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_lookups *looks);
 
 /* Decides which names of one kind (such as "nvidia.com/gpu") are the same device, and which stand
- * for groups of devices. Sets `nodes`, `first`, `sum` and `divided` in each. Returns 0 or -ENOMEM.
- */
-int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *looks);
+ * for groups of devices. Sets `nodes`, `first`, `sum` and `divided` in each. */
+void hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *looks);
 bool hardware_cdi_sum_has(const struct cdi_name *sum, const struct cdi_name *device);
 
 /* Checks whether the containerEdits of `name` have an entry (a device node, mount, variable, …)

@@ -1,7 +1,7 @@
 /* A cache, so that the host is queried only once about each path in the CDI files. */
-#include <errno.h>
 
 #include "agent/hardware/cdi_internal.h"
+#include "common/insist.h"
 #include "common/mem.h"
 
 enum { LOOKS_MAX = 8192 };
@@ -35,11 +35,7 @@ struct cdi_lookup *hardware_cdi_lookup(struct cdi_lookups *l, const char *path)
         return &l->spare;
     }
     look = mem_dup(&l->spare, sizeof *look);
-    if (look == NULL || map_add(&l->seen, str_of(look->path), look) != 0) {
-        mem_free(look);
-        l->error = -ENOMEM;
-        return &l->spare;
-    }
+    INSIST(map_add(&l->seen, str_of(look->path), look) == 0);
     return look;
 }
 

@@ -410,7 +410,7 @@ struct hardware_options {
     struct hardware_caps mask; /* node.capabilities_mask, parsed */
 };
 /* Reads all facts. Blocks for some milliseconds on big machines, so call it at start, not from the
- * loop. Fails only if /proc is missing (-ENOENT), the affinity cannot be read, or memory runs out;
+ * loop. Fails only if /proc is missing (-ENOENT) or the affinity cannot be read;
  * any other missing source leaves its fact unknown. opt may be NULL. */
 int hardware_probe(struct hardware_facts *ret, const struct hardware_options *opt, struct err *e);
 

@@ -105,14 +105,12 @@ struct reading {
 };
 
 /* Stores a copy of a file's text, or of the reason why it is refused. */
-static int store(struct reading *r, struct str dir, const char *name, struct str text, bool refused)
+static void store(struct reading *r, struct str dir, const char *name, struct str text,
+                  bool refused)
 {
     size_t path_cap = dir.n + 1 + strlen(name) + 1;
     char *path = mem_alloc(path_cap + text.n); /* The text follows the path in one block. */
 
-    if (path == NULL) {
-        return -ENOMEM;
-    }
     (void)snprintf(path, path_cap, "%.*s%s%s", STR_ARG(dir), name[0] != '\0' ? "/" : "", name);
     if (text.n != 0) {
         memcpy(path + path_cap, text.p, text.n);
@@ -121,7 +119,6 @@ static int store(struct reading *r, struct str dir, const char *name, struct str
     r->c->texts[r->c->len++] = (struct cdi_text){
         .path = path, .dir = r->dir, .text = { path + path_cap, text.n }, .refused = refused
     };
-    return 0;
 }
 
 /* Fails unless the file or directory belongs to root and only root can write it. CDI files decide
@@ -180,7 +177,7 @@ static int read_file(struct reading *r, int dir_fd, const char *name, struct buf
                        HARDWARE_CDI_BYTES_MAX);
     }
     void *room = buf_reserve(text, size);
-    ssize_t got = room != NULL ? sys_read_full(fd, room, size) : -ENOMEM;
+    ssize_t got = room != NULL ? sys_read_full(fd, room, size) : buf_error(text);
     if (got < 0) {
         return err_set(e, (int)got, "the agent cannot read the file");
     }
@@ -189,8 +186,7 @@ static int read_file(struct reading *r, int dir_fd, const char *name, struct buf
     return 0;
 }
 
-/* Reads the CDI files of one directory. After any error other than -ENOMEM, e describes the
- * directory's problem. */
+/* Reads the CDI files of one directory. After an error, e describes the directory's problem. */
 static int read_dir(struct reading *r, struct str dir, struct err *e)
 {
     char path[PATH_MAX];
@@ -215,10 +211,8 @@ static int read_dir(struct reading *r, struct str dir, struct err *e)
     for (; rc == 0 && i < l.len && r->files < HARDWARE_CDI_FILES_MAX; i++, r->files++) {
         AUTO_BUF struct buf text = BUF_INIT(HARDWARE_CDI_FILE_BYTES_MAX);
         struct err why = { 0 };
-        rc = read_file(r, fd, l.names[i], &text, &why);
-        if (rc != -ENOMEM) {
-            rc = store(r, dir, l.names[i], rc == 0 ? buf_str(&text) : str_of(why.text), rc != 0);
-        }
+        const bool refused = read_file(r, fd, l.names[i], &text, &why) != 0;
+        store(r, dir, l.names[i], refused ? str_of(why.text) : buf_str(&text), refused);
     }
     if (rc == 0 && (i < l.len || l.more)) {
         return err_say(e, -E2BIG, "there are more than %d files; the rest are left out",
@@ -232,23 +226,17 @@ int hardware_cdi_read(const char *dirs, struct hardware_cdi **ret, struct err *e
     struct reading r = { .c = mem_zalloc(sizeof *r.c) };
     struct str rest = str_of(dirs);
     struct str dir;
-    int rc = r.c != NULL ? 0 : -ENOMEM;
 
-    for (; rc == 0 && next_dir(&rest, &dir); r.dir++) {
+    for (; next_dir(&rest, &dir); r.dir++) {
         struct err why = { 0 };
         if (r.dir == HARDWARE_CDI_DIRS_MAX) {
             hardware_cdi_free(r.c);
             return err_say(e, -E2BIG, "there are more than %d directories of CDI files",
                            HARDWARE_CDI_DIRS_MAX);
         }
-        rc = read_dir(&r, dir, &why);
-        if (rc != 0 && rc != -ENOMEM) {
-            rc = store(&r, dir, "", str_of(why.text), true);
+        if (read_dir(&r, dir, &why) != 0) {
+            store(&r, dir, "", str_of(why.text), true);
         }
-    }
-    if (rc != 0) {
-        hardware_cdi_free(r.c);
-        return err_set(e, rc, "cannot read the CDI files");
     }
     *ret = r.c;
     return 0;

@@ -14,8 +14,8 @@
 
 /* Reads the files *.json, *.yaml and *.yml without parsing them. A file or directory that is not
  * owned by root, is writable by others, exceeds a limit or cannot be read is recorded for
- * "device_problems"; a missing directory is ignored. Returns 0, -ENOMEM, or -E2BIG if dirs has too
- * many directories. */
+ * "device_problems"; a missing directory is ignored. Returns 0, or -E2BIG if dirs has too many
+ * directories. */
 int hardware_cdi_read(const char *dirs, struct hardware_cdi **ret, struct err *e);
 struct hardware_cdi *hardware_cdi_free(struct hardware_cdi *c); /* returns NULL */
 

@@ -438,18 +438,14 @@ int hardware_probe(struct hardware_facts *ret, const struct hardware_options *op
     AUTO_MEM char *big = mem_alloc(BIG_TEXT);
     AUTO_FD int root = -1;
     AUTO_FD int proc = -1;
-    int r = 0;
 
     opt = opt != NULL ? opt : &defaults;
-    if (p == NULL || big == NULL) {
-        return err_set(e, -ENOMEM, "cannot inspect the hardware");
-    }
     root = open(opt->root != NULL ? opt->root : "/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     proc = root < 0 ? -1 : openat(root, "proc/self", O_PATH | O_DIRECTORY | O_CLOEXEC);
     if (proc < 0) {
         return err_set(e, -ENOENT, "cannot open /proc to detect the node's hardware");
     }
-    r = probe_affinity(&f, e);
+    int r = probe_affinity(&f, e);
     if (r != 0) {
         return r;
     }

@@ -3,8 +3,8 @@
  * distribution specs 1.1, Docker's formats). The input is untrusted. Pure: the CLI uses it too.
  *
  * Every parser is bounded, copies what it keeps, and leaves *ret unchanged when it fails. Errors:
- * -EINVAL for malformed input, -ENOTSUP for well-formed but unsupported input, -E2BIG for input
- * over a limit, and -ENOMEM. e receives the error message.
+ * -EINVAL for malformed input, -ENOTSUP for well-formed but unsupported input, and -E2BIG for input
+ * over a limit. e receives the error message.
  */
 #ifndef AGENT_IMAGE_IMAGE_H
 #define AGENT_IMAGE_IMAGE_H

@@ -58,9 +58,9 @@ struct image_fetcher_options {
 /* Creates a fetcher, which runs all image downloads. It is freed when the store closes, and no
  * fetch calls back after that; the client must live until then. opt may be NULL; members that are
  * zero select the defaults. */
-int image_fetcher_new(struct loop *l, struct image_store *store, struct http_client *client,
-                      const struct image_fetcher_options *opt, struct image_fetcher **ret,
-                      struct err *e);
+struct image_fetcher *image_fetcher_new(struct loop *l, struct image_store *store,
+                                        struct http_client *client,
+                                        const struct image_fetcher_options *opt);
 
 struct image_header {
     const char *name, *value;
@@ -122,9 +122,8 @@ struct image_fetched {
  * valid only during the call. */
 typedef void image_fetch_fn(void *arg, int rc, const struct image_fetched *got, const char *why);
 
-/* Starts a fetch. After 0, fn is called exactly once. After -EINVAL (an invalid name, or no
- * source), -EAGAIN or -ENOMEM it is not called. ret may be NULL; *ret is valid until fn is called.
- */
+/* Starts a fetch. After 0, fn is called exactly once. After -EINVAL (an invalid name, or no source)
+ * or -EAGAIN it is not called. ret may be NULL; *ret is valid until fn is called. */
 int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request *req,
                       image_fetch_fn *fn, void *arg, struct image_fetch **ret, struct err *e);
 /* Bytes of the blobs that the store lacked. Both are 0 until the manifest has been read. */

@@ -32,8 +32,8 @@ struct image_puller_options {
 };
 
 /* Creates a puller and reads its files, which blocks briefly. Returns -EINVAL for a bad
- * configuration, -ENOMEM, or a read error. The puller ends with the store, and no pull calls back
- * after that. */
+ * configuration, or a read error. The puller ends with the store, and no pull calls back after
+ * that. */
 int image_puller_new(struct loop *l, struct image_store *store,
                      const struct image_puller_options *opt, struct image_puller **ret,
                      struct err *e);
@@ -65,8 +65,8 @@ void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void 
 bool image_puller_has_login_use(const struct image_puller *p, const struct image_url *url);
 /* Pulls the reference. If it has both a digest and a tag, the digest is pulled and the local tag is
  * set to it. After 0, fn is called once from the loop. Errors: -ENOENT (no upstream for the
- * repository), -EINVAL, -EAGAIN, -ENOMEM. on_layer may be NULL, and is ignored if the call joins a
- * fetch in progress. */
+ * repository), -EINVAL, -EAGAIN. on_layer may be NULL, and is ignored if the call joins a fetch in
+ * progress. */
 int image_pull_start(struct image_puller *p, const struct image_ref *ref,
                      const struct image_layer_hook *on_layer, image_fetch_fn *fn, void *arg,
                      struct image_pull **ret, struct err *e);

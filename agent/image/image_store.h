@@ -6,9 +6,8 @@
  *   <data_dir>/db/images.db            repositories, tags, manifests and their references
  *
  * Call everything on the loop thread. Disk work runs in the thread pool, and its callback comes
- * from the loop, never inside the call. Such a call belongs to the scope that it is given. It
- * returns -ENOMEM or 0; after 0 the work is done, and the callback comes unless the scope ends
- * first.
+ * from the loop, never inside the call. Such a call belongs to the scope that it is given. The
+ * work is always done, and the callback comes unless the scope ends first.
  *
  * The store keeps the manifests that a tag, an index or a pin leads to, and their blobs. Everything
  * else is removed once it is older than the grace time. Above limit_bytes the least recently used
@@ -86,8 +85,8 @@ typedef void image_resolve_fn(void *arg, int status, struct image_resolved *imag
                               const struct err *e);
 /* Finds the config and layers of an image: by digest if the reference has one (in any repository),
  * otherwise by tag. This counts as a use of the image, which delays its eviction. */
-int image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
-                        image_resolve_fn *fn, void *arg);
+void image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                         image_resolve_fn *fn, void *arg);
 /* Returns the cached digest of a recent image_store_resolve() for this reference, if the store has
  * not changed since. Never blocks, and works on any thread. Returns -EAGAIN if nothing is cached or
  * the store is busy; call image_store_resolve() then. */
@@ -109,8 +108,8 @@ typedef void image_base_fn(void *arg, int status, struct str text, const struct 
                            const struct err *e);
 /* Prepares an image as the base of a new image (extend.h): reads its manifests and configs, and
  * adds its layers to the new image's repository without copying them. */
-int image_store_base(struct image_store *s, struct scope *scope,
-                     const struct image_base_request *request, image_base_fn *fn, void *arg);
+void image_store_base(struct image_store *s, struct scope *scope,
+                      const struct image_base_request *request, image_base_fn *fn, void *arg);
 
 /* Opens a blob for reading. Returns the descriptor or -Exxx (-ENOENT). This is a single openat(),
  * so any thread may call it, including the loop's. The descriptor stays readable if the blob is
@@ -122,30 +121,29 @@ int image_store_blob_open(struct image_store *s, const struct digest *d, uint64_
  * memory only: after a restart, pin again before the first prune, which comes grace_ms after the
  * start at the earliest.
  */
-int image_store_pin(struct image_store *s, const struct digest *d); /* 0 or -ENOMEM */
+int image_store_pin(struct image_store *s, const struct digest *d); /* 0 or -ENOBUFS */
 void image_store_unpin(struct image_store *s, const struct digest *d);
 
 /* Protects these manifests or indexes from eviction and pruning; unlike pinned ones they can still
- * be deleted. The list replaces that of the previous call, and is kept in memory only. Returns 0 or
- * -ENOMEM. */
-int image_store_protect(struct image_store *s, const struct digest *digests, size_t len);
+ * be deleted. The list replaces that of the previous call, and is kept in memory only. */
+void image_store_protect(struct image_store *s, const struct digest *digests, size_t len);
 
 /* -- listing and cleaning -- */
 
 /* For image_store_list(), text is the JSON {"images":[…],"bytes","limit_bytes"}. text is empty on
  * an error, and valid only during the call. */
 typedef void image_text_fn(void *arg, int status, struct str text, const struct err *e);
-int image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg);
+void image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg);
 /* Lists the tags that were pushed since the previous call, so there can be only one caller:
  * {"all":false,"images":[{"repository", "tag","digest","size_bytes","pushed_at"}]}. The result has
  * every tag and "all":true if `all` is set, if a tag was removed, or if there were too many pushes
  * to remember. */
-int image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
-                     void *arg);
+void image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
+                      void *arg);
 
 /* Lists what the repositories hold, with a line for each manifest or index of each repository:
  * "repository@digest", and for an index the digests that it names, each after a space. */
-int image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg);
+void image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg);
 
 /* Says that a tag has pointed to ref's digest since since_us. Without a digest, the tag was
  * deleted. */
@@ -158,9 +156,9 @@ typedef void image_done_fn(void *arg, int status, const struct err *e);
  * is left alone. Otherwise the tag is set to the new digest if its repository has that manifest,
  * and removed if not. No image is removed, and an image that loses a tag counts as used. changes is
  * copied. */
-int image_store_retag(struct image_store *s, struct scope *scope,
-                      const struct image_tag_change *changes, size_t len, image_done_fn *fn,
-                      void *arg);
+void image_store_retag(struct image_store *s, struct scope *scope,
+                       const struct image_tag_change *changes, size_t len, image_done_fn *fn,
+                       void *arg);
 
 struct image_pruned {
     uint64_t images; /* removed tags, or removed manifests that had no tag */
@@ -172,17 +170,17 @@ typedef void image_pruned_fn(void *arg, int status, const struct image_pruned *p
 /* Removes a tag (ref->tag), a manifest with all its tags (ref->digest), or, if ref has neither, the
  * whole repository. Blobs that become unreferenced are removed at once. Reports -ENOENT if nothing
  * matches. */
-int image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
-                       image_pruned_fn *fn, void *arg);
+void image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                        image_pruned_fn *fn, void *arg);
 /* Removes unreferenced data that is older than the grace time, and then the least recently used
  * images while the store is over its limit. The store also prunes itself periodically. */
-int image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg);
+void image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg);
 /* Lists the DiffIDs (digests of uncompressed layers) that stored images still refer to. Unpacked
  * layers with other DiffIDs may be removed from the directory layers/. */
 typedef void image_diff_ids_fn(void *arg, int status, const struct digest *diff_ids, size_t n,
                                const struct err *e);
-int image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
-                         void *arg);
+void image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
+                          void *arg);
 
 /* An image with its unpacked layers takes about this many times its size. */
 enum { IMAGE_UNPACKED_FACTOR = 4 };

@@ -86,12 +86,11 @@ void image_login_release(struct image_login *l); /* also wipes the secrets */
 /* Returns true for a host of Docker Hub. Its official images are under "library/", which clients
  * add to short names. */
 bool image_host_is_hub(struct str host);
-/* Checks that text is a valid credentials file. Returns 0, -EINVAL or -ENOMEM. */
+/* Checks that text is a valid credentials file. Returns 0 or -EINVAL. */
 int image_credentials_check(struct str text, struct err *e);
 /* Finds the login for a repository of the registry at url. repository is the name at that registry,
  * or NULL for any. The entry with the longest matching path wins. Returns 0; -ENOENT if there is no
- * login; -ENOTSUP if a credential helper program keeps it (e says what to do); -EINVAL or -ENOMEM.
- */
+ * login; -ENOTSUP if a credential helper program keeps it (e says what to do); -EINVAL. */
 int image_credentials_find(struct str text, const struct image_url *url, const char *repository,
                            struct image_login *ret, struct err *e);
 
@@ -114,7 +113,7 @@ struct image_upstreams {
     struct image_upstream *v;
     size_t n;
 };
-/* Returns 0, -EINVAL, -E2BIG or -ENOMEM. */
+/* Returns 0, -EINVAL or -E2BIG. */
 int image_upstreams_parse(struct str text, struct image_upstreams *ret, struct err *e);
 void image_upstreams_release(struct image_upstreams *u);
 /* Returns the upstream that serves a repository, or NULL. */

@@ -89,10 +89,10 @@ struct image_programs {
 
 /* Works out what an image's programs need from the processor. `indexes` has each layer's list of
  * files (see image_index_begin()), the lowest layer first; an empty element means that the layer
- * has none. k0 and k1 are a random seed for a hash table. Fails only with -ENOMEM; an unreadable
- * index leaves ret->known false. */
-int image_programs_find(const struct str *indexes, size_t n, const struct image_config *config,
-                        uint64_t k0, uint64_t k1, struct image_programs *ret);
+ * has none. k0 and k1 are a random seed for a hash table. An unreadable index leaves
+ * ret->known false. */
+void image_programs_find(const struct str *indexes, size_t n, const struct image_config *config,
+                         uint64_t k0, uint64_t k1, struct image_programs *ret);
 
 /* Returns the x86-64 level that a run needs. program is the job's replacement for the start program
  * (the job's entrypoint, or its command if the image has no entrypoint), or empty if there is none.

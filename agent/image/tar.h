@@ -61,15 +61,14 @@ enum image_tar_event { IMAGE_TAR_MORE, IMAGE_TAR_ENTRY, IMAGE_TAR_DATA, IMAGE_TA
 
 struct image_tar;
 
-int image_tar_new(struct image_tar **ret); /* returns 0 or -ENOMEM */
+struct image_tar *image_tar_new(void);
 struct image_tar *image_tar_free(struct image_tar *t);
 
-/* Consumes up to n bytes at p. Sets *ret_used and returns an enum image_tar_event:
- * IMAGE_TAR_MORE   all bytes were consumed without an event;
- * IMAGE_TAR_ENTRY  image_tar_entry() is complete; its content follows as DATA;
- * IMAGE_TAR_DATA   *ret_data is a slice of the caller's bytes;
- * IMAGE_TAR_END    the end marker; everything after it is to be ignored.
- * Errors are -EBADMSG (malformed), -ENOTSUP, -E2BIG and -ENOMEM; later calls then fail too. */
+/* Consumes up to n bytes at p. Sets *ret_used and returns an enum image_tar_event: IMAGE_TAR_MORE
+ * all bytes were consumed without an event; IMAGE_TAR_ENTRY image_tar_entry() is complete; its
+ * content follows as DATA; IMAGE_TAR_DATA *ret_data is a slice of the caller's bytes; IMAGE_TAR_END
+ * the end marker; everything after it is to be ignored. Errors are -EBADMSG (malformed), -ENOTSUP,
+ * -E2BIG; later calls then fail too. */
 int image_tar_feed(struct image_tar *t, const char *p, size_t n, size_t *ret_used,
                    struct str *ret_data, struct err *e);
 /* Call at the end of the stream. Returns 0, or -EBADMSG if it ended in the middle of an entry. */

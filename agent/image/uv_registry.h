@@ -18,9 +18,8 @@ struct image_registry;
 struct image_puller;
 
 /* Creates the registry, which owns the upload sessions and is freed when the store closes. Close
- * the HTTP server before that. Returns 0 or -ENOMEM. */
-int image_registry_new(struct loop *l, struct image_store *store, struct image_registry **ret,
-                       struct err *e);
+ * the HTTP server before that. */
+struct image_registry *image_registry_new(struct loop *l, struct image_store *store);
 /* Enables pull-through: a requested manifest that is not in the store is pulled from its upstream,
  * if it has one, and then served. A NULL puller disables this. */
 void image_registry_proxy(struct image_registry *r, struct image_puller *puller);

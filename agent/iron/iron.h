@@ -5,7 +5,7 @@
  *
  * Input is read leniently: unknown members are ignored, and null, "" and 0 mean "not set". Output
  * is strict, because the clients break on small differences (README.md). Errors are -EINVAL with a
- * message that names the member, or -ENOMEM.
+ * message that names the member, or -ENOMEM from OpenSSL.
  */
 #ifndef AGENT_IRON_IRON_H
 #define AGENT_IRON_IRON_H
@@ -86,9 +86,9 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
                          const struct job *old, const struct settings *settings, struct buf *out,
                          struct err *e);
 /* Writes a job as IronWorker's JSON object for a code package. If `newest` (the job's newest
- * revision) is given, writes `job` as a revision object instead. Returns 0 or -ENOMEM. */
-int iron_code_write(struct json_w *w, const struct iron_project *p, const struct job *job,
-                    const struct job *newest);
+ * revision) is given, writes `job` as a revision object instead. */
+void iron_code_write(struct json_w *w, const struct iron_project *p, const struct job *job,
+                     const struct job *newest);
 
 /* ---- iron_image.c: the image of a code package that is uploaded as a zip ---- */
 
@@ -122,8 +122,7 @@ int iron_options_read(const struct json *o, struct iron_options *options, struct
 void iron_options_spec(const struct iron_options *o, const struct job *job, const char *schedule,
                        struct buf *out);
 const char *iron_task_status(const struct run *run);
-/* Writes a task's members into an open JSON object. job is NULL if it was deleted. Returns 0 or
- * -ENOMEM. */
+/* Writes a task's members into an open JSON object. job is NULL if it was deleted. */
 int iron_task_write(struct json_w *w, const struct iron_project *p, const struct run *run,
                     const struct job *job);
 

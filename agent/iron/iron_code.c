@@ -41,7 +41,7 @@ static int keep_members(struct json_w *w, const struct job *old, const struct se
     job_to_json(&shown, old, settings);
     json_w_end(&shown);
     if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &doc, NULL) != 0) {
-        return err_set(e, -ENOMEM, "cannot build the job's document");
+        return err_set(e, -E2BIG, "cannot build the job's document");
     }
     JSON_EACH (v, json_root(doc)) {
         if (!str_among(v->key, uploaded)) {
@@ -161,8 +161,7 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
         return err_say(e, -EINVAL, "the code package's settings are larger than %zu bytes",
                        out->max);
     }
-    return rc == 0 && buf_error(out) != 0 ? err_set(e, -ENOMEM, "cannot build the job's document")
-                                          : rc;
+    return rc;
 }
 
 /* ---- from a job to an IronWorker code package ---- */
@@ -203,8 +202,8 @@ static void write_settings(struct json_w *w, const struct job *job, const struct
     }
 }
 
-int iron_code_write(struct json_w *w, const struct iron_project *p, const struct job *job,
-                    const struct job *newest)
+void iron_code_write(struct json_w *w, const struct iron_project *p, const struct job *job,
+                     const struct job *newest)
 {
     AUTO_JOB_IRON struct job_iron iron = { 0 };
     const struct job *code = newest != NULL ? newest : job;
@@ -212,9 +211,7 @@ int iron_code_write(struct json_w *w, const struct iron_project *p, const struct
     char id[IRON_ID_CAP];
     char revision[IRON_ID_CAP];
 
-    if (job_iron_read(job, &iron) != 0) {
-        return -ENOMEM;
-    }
+    job_iron_read(job, &iron);
     iron_code_name(p, code->name, code, name);
     iron_code_id(str_of(code->name), code->created_us, 0, id);
     iron_code_id(str_of(code->name), code->created_us, job->revision, revision);
@@ -232,5 +229,4 @@ int iron_code_write(struct json_w *w, const struct iron_project *p, const struct
         json_kv_cstr(w, "latest_history_id", revision);
     }
     json_w_end(w);
-    return 0;
 }

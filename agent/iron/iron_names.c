@@ -25,8 +25,8 @@ bool iron_project_has(const struct iron_project *p, const char *name, const stru
     if (job == NULL || job->iron == NULL) {
         return !p->of_task;
     }
-    return job_iron_read(job, &iron) == 0 && strcmp(iron.project, p->id) == 0 &&
-           (!p->of_task || strcmp(iron.prefix, p->prefix) == 0);
+    job_iron_read(job, &iron);
+    return strcmp(iron.project, p->id) == 0 && (!p->of_task || strcmp(iron.prefix, p->prefix) == 0);
 }
 
 int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JOB_CAP],
@@ -74,10 +74,13 @@ void iron_code_name(const struct iron_project *p, const char *name, const struct
     AUTO_JOB_IRON struct job_iron iron = { 0 };
     char means[RUN_JOB_CAP];
 
+    if (job != NULL) {
+        job_iron_read(job, &iron);
+    }
     /* Use the name under which the code package was uploaded only if iron_job_name() maps it back
      * to this job. It does not if the caller's token has another prefix than the uploader's. */
-    if (job != NULL && job_iron_read(job, &iron) == 0 &&
-        iron_job_name(p, str_of(iron.name), means, NULL) == 0 && strcmp(means, name) == 0) {
+    if (job != NULL && iron_job_name(p, str_of(iron.name), means, NULL) == 0 &&
+        strcmp(means, name) == 0) {
         (void)str_copy(dst, IRON_NAME_CAP, str_of(iron.name));
     } else {
         (void)str_copy(dst, IRON_NAME_CAP, str_slice(str_of(name), strlen(p->prefix), SIZE_MAX));
@@ -122,7 +125,7 @@ static int split(struct str command, struct buf *words, struct err *e)
     if (quote != '\0') {
         return err_say(e, -EINVAL, "command: the quote %c is not closed", quote);
     }
-    return buf_error(words) != 0 ? err_set(e, -ENOMEM, "cannot read the command") : 0;
+    return buf_error(words) != 0 ? err_set(e, -ENOBUFS, "cannot read the command") : 0;
 }
 
 int iron_command_write(struct json_w *w, struct str command, struct err *e)

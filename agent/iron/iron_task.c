@@ -174,7 +174,7 @@ int iron_task_write(struct json_w *w, const struct iron_project *p, const struct
     char id[ULID_SHORT_CAP];
 
     if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
-        return -ENOMEM; /* the labels were valid JSON before, so only memory can fail */
+        return -EINVAL;
     }
     const struct json *labels = json_root(doc);
     const char *cluster = json_text(labels, "cluster");

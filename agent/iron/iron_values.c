@@ -110,7 +110,7 @@ int iron_read_blob(const struct json *o, const char *key, struct buf *out, struc
     if (buf_error(out) == -ENOBUFS) {
         return err_say(e, -EINVAL, "%s: has more than %zu bytes", key, out->max);
     }
-    return buf_error(out) != 0 ? err_set(e, -ENOMEM, "%s", key) : 0;
+    return 0;
 }
 
 void iron_write_time(struct json_w *w, const char *key, int64_t us)

@@ -158,7 +158,7 @@ static int write_head(const struct iron_zip_options *opt, struct ustar_entry ent
     entry.mode = own | ((runs ? 0777U : 0666U) & (opt->for_all ? 0777U : 0700U));
     entry.mtime_s = MTIME_S;
     ustar_head(&entry, &head);
-    return buf_error(&head) != 0 ? -ENOMEM : opt->write(opt->arg, buf_str(&head));
+    return buf_error(&head) != 0 ? -ENOBUFS : opt->write(opt->arg, buf_str(&head));
 }
 
 /* Inflates an entry, and never writes more than its declared size. Returns -EBADMSG if the data is
@@ -213,7 +213,7 @@ static int write_entry(struct str zip, const struct entry *x, const struct iron_
     int rc = make_path(x, &path, e);
 
     if (rc != 0 || buf_error(&path) != 0) {
-        return rc != 0 ? rc : -ENOMEM;
+        return rc != 0 ? rc : -ENOBUFS;
     }
     if (kind != 0 && kind != S_IFREG && kind != S_IFDIR) {
         return refuse(x, "is a link or a special file; only files and directories are taken", e);

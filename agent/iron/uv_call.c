@@ -31,13 +31,8 @@ static void call_release(void *arg)
 
 struct iron_call *iron_call_new(struct iron *x, struct http_req *req)
 {
-    static const char sorry[] = "{\"msg\":\"out of memory\"}";
     struct iron_call *c = scope_open(&x->scope, sizeof *c, call_release);
 
-    if (c == NULL) {
-        http_res_send(req, 503, "application/json", sorry, sizeof sorry - 1);
-        return NULL;
-    }
     c->iron = x;
     c->node = x->node;
     c->req = req;
@@ -253,7 +248,7 @@ struct http_call *iron_ask_new(struct iron_call *c, enum iron_rights rights, con
         c->up = http_call_new(c->iron->inner, &to, method, target, UINT64_MAX, &ev);
     }
     if (c->up == NULL) {
-        iron_say(c, 502, "the node is stopping, or out of memory");
+        iron_say(c, 502, "the node is stopping");
         return NULL;
     }
     show_rights(c, rights);

@@ -229,7 +229,7 @@ void iron_credentials(struct iron_call *c)
     char target[sizeof "/v1/secrets/" + sizeof name];
     struct err e = { 0 };
 
-    c->state = base_alloc(scope_of(c), sizeof(struct image_url), NULL);
+    c->state = scope_alloc(scope_of(c), sizeof(struct image_url), NULL);
     int rc = login_read(json_root(c->body), c->state, &login, &e);
     if (rc == 0 && !image_login_name(c->state, name)) {
         rc = err_say(&e, -EINVAL,

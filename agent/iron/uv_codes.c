@@ -15,9 +15,8 @@ struct job *iron_job(const struct node *n, struct str name)
     struct table_row_view row;
     struct job *job = NULL;
 
-    if (table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row) &&
-        row_job_parse(row.key, row.value, &job, NULL) == -ENOMEM) {
-        base_out_of_memory("a job document"); /* returning NULL would mean that the name is free */
+    if (table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row)) {
+        (void)row_job_parse(row.key, row.value, &job, NULL);
     }
     return job;
 }
@@ -74,7 +73,7 @@ static size_t job_names(struct iron_call *c)
 {
     const struct table *table = table_core(c->node->table);
     const size_t cap = table_count(table, TABLE_JOB);
-    struct str *names = base_alloc(scope_of(c), (cap + 1) * sizeof *names, NULL);
+    struct str *names = scope_alloc(scope_of(c), (cap + 1) * sizeof *names, NULL);
     struct table_walk walk = { .type = TABLE_JOB };
     struct table_row_view row;
     size_t n = 0;
@@ -116,8 +115,10 @@ void iron_project_list(struct iron_call *c)
     for (size_t i = 0; i < n; i++) {
         AUTO_JOB_IRON struct job_iron iron = { 0 };
         struct job *job = iron_job(c->node, names[i]);
-        if (job != NULL && job->iron != NULL && job_iron_read(job, &iron) == 0 &&
-            !str_among(str_of(iron.project), buf_cstr(&ids))) {
+        if (job != NULL) {
+            job_iron_read(job, &iron);
+        }
+        if (iron.doc != NULL && !str_among(str_of(iron.project), buf_cstr(&ids))) {
             (void)buf_addf(&ids, "%s%s", ids.len != 0 ? " " : "", iron.project);
         }
         job_free(job);
@@ -139,30 +140,25 @@ void iron_project_list(struct iron_call *c)
 
 void iron_code_list(struct iron_call *c)
 {
-    int rc = 0;
-
     if (!iron_query_parse(c, "page per_page") || !iron_page(c, CODES_PER_PAGE)) {
         return;
     }
     const size_t n = job_names(c);
     const struct str *names = c->state;
     iron_begin(c, "codes");
-    for (size_t i = 0; rc == 0 && i < n && c->want != 0; i++) {
+    for (size_t i = 0; i < n && c->want != 0; i++) {
         if (take_job(c, names[i]) && iron_page_takes(c)) {
-            rc = iron_code_write(&c->w, &c->project, c->job, NULL);
+            iron_code_write(&c->w, &c->project, c->job, NULL);
         }
     }
-    if (iron_ok(c, rc, NULL)) {
-        iron_send(c);
-    }
+    iron_send(c);
 }
 
 void iron_code_get(struct iron_call *c)
 {
     json_w_init(&c->w, &c->out, false);
-    if (iron_ok(c, iron_code_write(&c->w, &c->project, c->job, NULL), NULL)) {
-        iron_send(c);
-    }
+    iron_code_write(&c->w, &c->project, c->job, NULL);
+    iron_send(c);
 }
 
 static void deleted(struct iron_call *c)
@@ -188,10 +184,12 @@ static void revision_came(void *arg, const struct answer_error *error, const str
 
     if (error != NULL && error->code != ANSWER_UNKNOWN_JOB) {
         iron_say(c, 503, "%s", error->detail);
-    } else if (error != NULL || !iron_project_has(&c->project, job->name, job) ||
-               iron_ok(c, iron_code_write(&c->w, &c->project, job, c->job), NULL)) {
-        next_revision(c);
+        return;
     }
+    if (error == NULL && iron_project_has(&c->project, job->name, job)) {
+        iron_code_write(&c->w, &c->project, job, c->job);
+    }
+    next_revision(c);
 }
 
 static void next_revision(struct iron_call *c)

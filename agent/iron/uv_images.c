@@ -58,9 +58,7 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
 
 static void resolve(struct iron_wanted *x)
 {
-    if (supply_resolve(x->call->node, scope_of(x), &x->ref, resolved, x) != 0) {
-        iron_say(x->call, 503, "the image store is busy");
-    }
+    supply_resolve(x->call->node, scope_of(x), &x->ref, resolved, x);
 }
 
 static void wanted_ended(void *arg)
@@ -72,7 +70,7 @@ static void wanted_ended(void *arg)
 
 void iron_image_get(struct iron_call *c, const char *name, iron_step_fn *then)
 {
-    struct iron_wanted *x = base_alloc(scope_of(c), sizeof *x, NULL);
+    struct iron_wanted *x = scope_alloc(scope_of(c), sizeof *x, NULL);
     struct err e = { 0 };
 
     scope_hook_add(scope_of(c), &x->end, wanted_ended, x);
@@ -179,7 +177,7 @@ static void pushing_release(void *arg)
 void iron_image_push(struct iron_call *c, struct iron_package *p, const char *job,
                      char dst[RUN_IMAGE_CAP], iron_step_fn *then)
 {
-    struct iron_pushing *x = base_alloc(scope_of(c), sizeof *x, pushing_release);
+    struct iron_pushing *x = scope_alloc(scope_of(c), sizeof *x, pushing_release);
     struct err e = { 0 };
 
     c->pushing = x;
@@ -231,9 +229,7 @@ static void revision_came(void *arg, const struct answer_error *error, const str
     } else {
         job_free(c->job);
         c->job = job_dup(job);
-        if (iron_ok(c, c->job == NULL ? -ENOMEM : 0, NULL)) {
-            iron_image_get(c, job->image, send_zip);
-        }
+        iron_image_get(c, job->image, send_zip);
     }
 }
 

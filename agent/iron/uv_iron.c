@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include "agent/iron/uv_iron_internal.h"
+#include "common/mem.h"
 
 static int open_inner(void *arg)
 {
@@ -17,7 +18,7 @@ static void all_closed(struct loop_owner *o)
 
 int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e)
 {
-    struct iron *x = base_new(sizeof *x, "IronWorker's API");
+    struct iron *x = mem_zalloc(sizeof *x);
     /* Options of the client for this node's own /v1. Each /2 request uses at most one of its
      * connections, so with the server's connection limit no request waits for one. The short idle
      * timeout closes a connection before the server could close it during a request. */
@@ -35,8 +36,8 @@ int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e
     loop_owner_init(&x->owner, n->loop, all_closed);
     scope_init(&x->scope, &x->owner);
     *ret = x; /* no cleanup is needed on failure, because the process then ends */
-    const int rc = http_client_start(n->loop, &inner, &x->inner, e);
-    return rc == 0 ? iron_plan_start(x, e) : rc;
+    x->inner = http_client_start(n->loop, &inner);
+    return iron_plan_start(x, e);
 }
 
 void iron_stop(struct iron *x)

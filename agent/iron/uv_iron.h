@@ -12,8 +12,8 @@
 
 struct iron;
 
-/* Starts the /2 API and the firing of its schedules. Call it before the loop runs. Returns 0,
- * -ENOMEM or -ENOBUFS. */
+/* Starts the /2 API and the firing of its schedules. Call it before the loop runs. Returns 0 or
+ * -ENOBUFS. */
 int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e);
 /* Handles a request, and takes ownership of it. caller is the task whose socket received the
  * request, or NULL for the node's own port. */

@@ -192,7 +192,7 @@ const struct iron_schedule *iron_plan_find(const struct iron *x, struct str id);
  */
 const struct iron_schedule *iron_plan_next(const struct iron *x, size_t *pos, size_t *ret_bytes);
 void iron_plan_firings(const struct iron *x, const char *id, struct iron_firings *ret);
-/* Appends the schedule's payload. Returns 0 or -ENOMEM. */
+/* Appends the schedule's payload. */
 int iron_plan_payload(const struct iron *x, const char *id, struct buf *out);
 
 /* ---- uv_clusters.c ---- */

@@ -160,7 +160,7 @@ void iron_task_list(struct iron_call *c)
 {
     struct err e = { 0 };
 
-    c->state = base_alloc(scope_of(c), sizeof(struct listing), NULL);
+    c->state = scope_alloc(scope_of(c), sizeof(struct listing), NULL);
     if (iron_query_parse(c, "page per_page code_name label cluster from_time to_time queued "
                             "preparing running complete error cancelled timeout killed") &&
         iron_page(c, TASKS_PER_PAGE) && iron_ok(c, filter_read(c, c->state, &e), &e)) {

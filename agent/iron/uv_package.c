@@ -240,9 +240,9 @@ struct iron_package *iron_package_new(struct iron_call *c)
     if (!share_take(&c->iron->packages, IRON_PACKAGES_MAX, &claim, c->project.prefix, 1)) {
         return NULL;
     }
-    struct iron_package *p = base_alloc(scope_of(c), sizeof *p, package_release);
+    struct iron_package *p = scope_alloc(scope_of(c), sizeof *p, package_release);
     *p = (struct iron_package){ .call = c, .fill = BUF_INIT(CHUNK_MAX) };
-    p->job = base_alloc(scope_of(c), sizeof *p->job, job_release);
+    p->job = scope_alloc(scope_of(c), sizeof *p->job, job_release);
     *p->job = (struct iron_package_job){
         .flush = BUF_INIT(CHUNK_MAX),
         .bytes_max = s->image.layer_bytes < UNPACKED_MAX ? s->image.layer_bytes : UNPACKED_MAX,

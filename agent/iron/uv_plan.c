@@ -13,6 +13,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/iron/uv_iron_internal.h"
 #include "agent/triggers/uv_planner.h"
+#include "common/mem.h"
 
 /* The planner sees each IronWorker schedule as a job with one schedule, which has this name. It is
  * also the trigger name of the runs. */
@@ -58,9 +59,8 @@ static struct json_doc *read_row(const struct iron *x, unsigned type, struct str
     struct table_row_view row;
     struct json_doc *doc = NULL;
 
-    if (table_get(table_core(x->node->table), type, STR(""), key, &row) &&
-        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == -ENOMEM) {
-        base_out_of_memory("a schedule");
+    if (table_get(table_core(x->node->table), type, STR(""), key, &row)) {
+        (void)json_parse(row.value.p, row.value.n, NULL, &doc, NULL);
     }
     return doc;
 }
@@ -121,9 +121,8 @@ static void submit_due(struct triggers_due *due, const struct trigger_schedule *
         runs_firing_postpone(&due->firing, "");
     } else {
         iron_options_spec(&s->options, job, s->id, &spec);
-        if (iron_plan_payload(x, s->id, &payload) != 0 || buf_error(&spec) != 0) {
-            base_out_of_memory("a firing");
-        }
+        INSIST(iron_plan_payload(x, s->id, &payload) == 0);
+        INSIST(buf_error(&spec) == 0);
         (void)trigger_format_firing_key(STR("/2"), str_of(s->id), due->times.first_us, key);
         triggers_submit_due_run(due, key, buf_str(&spec), buf_str(&payload));
     }
@@ -151,10 +150,7 @@ static void plan(struct iron *x, const struct iron_schedule *s)
     };
     struct trigger_set *set = trigger_make_single_schedule_set(&one);
 
-    if (set == NULL ||
-        triggers_plan_job_schedules(&x->plan->planner, str_of(s->id), set, &zone) != 0) {
-        base_out_of_memory("a schedule");
-    }
+    INSIST(triggers_plan_job_schedules(&x->plan->planner, str_of(s->id), set, &zone) == 0);
     trigger_set_unref(set);
 }
 
@@ -169,7 +165,7 @@ static void schedule_came(void *arg, const struct table_row_view *row,
     if (x->stopped) {
         return;
     }
-    struct entry *e = base_new(sizeof *e, "a schedule");
+    struct entry *e = mem_zalloc(sizeof *e);
     mem_free(map_remove(&x->plan->entries, id));
     if (row != NULL && json_parse(row->value.p, row->value.n, NULL, &doc, NULL) == 0 &&
         iron_schedule_parse(row->key, json_root(doc), &e->s) == 0 &&
@@ -231,9 +227,11 @@ static void schedule_cancel(struct iron *x, const char *id, const struct job *de
     AUTO_JOB_IRON struct job_iron iron = { 0 };
     AUTO_BUF struct buf row = BUF_INIT(IRON_SCHEDULE_PAYLOAD_MAX);
     struct iron_schedule s = *iron_plan_find(x, str_of(id));
-    const bool has_name =
-        deleted != NULL && deleted->iron != NULL && job_iron_read(deleted, &iron) == 0;
+    const bool has_name = deleted != NULL && deleted->iron != NULL;
 
+    if (has_name) {
+        job_iron_read(deleted, &iron);
+    }
     (void)str_copy(s.deleted_code, sizeof s.deleted_code, str_of(has_name ? iron.name : s.job));
     s.cancelled = true;
     s.updated_us = iron_plan_now_us(x->node);
@@ -293,7 +291,7 @@ static void on_sweep(void *arg)
 
 int iron_plan_start(struct iron *x, struct err *e)
 {
-    struct iron_plan *p = base_new(sizeof *p, "the plan of schedules");
+    struct iron_plan *p = mem_zalloc(sizeof *p);
     static const struct triggers_planner_ops ops = {
         .format_key = format_key, .submit = submit_due, .find_job = find_job, .records_time = true
     };
@@ -306,8 +304,8 @@ int iron_plan_start(struct iron *x, struct err *e)
     scope_timer_start(&p->scope, &p->sweep, SWEEP_MS, SWEEP_MS, on_sweep, x);
     p->planner =
         (struct triggers_planner){ .node = x->node, .scope = &p->scope, .ops = &ops, .arg = x };
-    int rc = triggers_planner_init(&p->planner, SCHEDULES_MAX);
-    rc = rc != 0 ? rc : table_watch(x->node->table, &x->node->scope, TABLE_IRON, schedule_came, x);
+    triggers_planner_init(&p->planner, SCHEDULES_MAX);
+    int rc = table_watch(x->node->table, &x->node->scope, TABLE_IRON, schedule_came, x);
     rc = rc != 0 ? rc : table_watch(x->node->table, &x->node->scope, TABLE_SCHEDULE, last_came, x);
     rc = rc != 0 ? rc : table_watch(x->node->table, &x->node->scope, TABLE_JOB, job_came, x);
     while (rc == 0 && table_next(table_core(x->node->table), &walk, &row)) {

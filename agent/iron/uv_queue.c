@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "agent/iron/uv_iron_internal.h"
+#include "common/mem.h"
 
 enum { SPEC_MAX = 2048 };
 
@@ -39,7 +40,7 @@ bool iron_item_code(struct iron_call *c, const struct json *item)
 bool iron_options_ok(struct iron_call *c, const struct iron_options *options)
 {
     AUTO_BUF struct buf spec = BUF_INIT(SPEC_MAX);
-    AUTO_MEM struct job_problems *problems = base_new(sizeof *problems, "a task's options");
+    AUTO_MEM struct job_problems *problems = mem_zalloc(sizeof *problems);
     struct answer_error error = { 0 };
 
     iron_options_spec(options, c->job, NULL, &spec);
@@ -97,9 +98,8 @@ static void submit(struct iron_call *c, const struct iron_options *options, stru
         (void)buf_adds(&target, "?spec=");
         iron_escape(&target, buf_str(&spec));
     }
-    if (buf_error(&spec) != 0 || buf_error(&target) != 0) {
-        base_out_of_memory("a task's options");
-    }
+    INSIST(buf_error(&spec) == 0);
+    INSIST(buf_error(&target) == 0);
     if (iron_ask_new(c, IRON_AS_CALLER, "POST", buf_cstr(&target), then, NULL) != NULL) {
         add_key_header(c);
         http_call_body(c->up, payload.p, payload.n);

@@ -246,9 +246,6 @@ void iron_handle(struct iron *x, struct http_req *req, const struct api_run_call
 {
     struct iron_call *c = iron_call_new(x, req);
 
-    if (c == NULL) {
-        return;
-    }
     if (!str_starts(c->head->path, "/2/")) {
         iron_say(c, 404, "only IronWorker is served here, under /2; IronMQ and IronCache are not");
         return;

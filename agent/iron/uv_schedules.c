@@ -84,7 +84,7 @@ void iron_schedule_list(struct iron_call *c)
     if (!iron_query_parse(c, "page per_page") || !iron_page(c, SCHEDULES_PER_PAGE)) {
         return;
     }
-    struct item *all = base_alloc(scope_of(c), (cap + 1) * sizeof *all, NULL);
+    struct item *all = scope_alloc(scope_of(c), (cap + 1) * sizeof *all, NULL);
     for (size_t pos = 0; n < cap && (s = iron_plan_next(c->iron, &pos, &bytes)) != NULL;) {
         if (str_starts(str_of(s->job), c->project.prefix) && s->deleted_code[0] == '\0') {
             all[n++].schedule = s;

@@ -45,7 +45,7 @@ void iron_find_task(struct iron_call *c, iron_step_fn *then)
          * owner node may be unreachable. */
         then(c);
     } else {
-        c->state = base_alloc(scope_of(c), sizeof then, NULL);
+        c->state = scope_alloc(scope_of(c), sizeof then, NULL);
         memcpy(c->state, &then, sizeof then);
         iron_ask(c, IRON_AS_READER, "GET", run_came, "%s", run_target(c, "", target));
     }
@@ -209,9 +209,6 @@ static bool pass_progress(struct iron_call *c, struct str node)
     buf_reset(&c->text);
     c->then = progress_passed;
     c->up = http_call_new(peer_get_stream_client(c->node), &to, "POST", target, 64 * 1024, &events);
-    if (c->up == NULL) {
-        return false;
-    }
     http_call_headerf(c->up, "Authorization", "OAuth %s", c->token_text);
     http_call_header(c->up, "Agent-Hop", hop.p != NULL ? "2" : "1");
     http_call_body(c->up, c->out.data, c->out.len);
@@ -244,7 +241,7 @@ static void progress_forward(struct iron_call *c, const struct run_progress *pro
                                 !base_is_self(c->node, str_of(c->run.node)) &&
                                 http1_header(c->head, "Agent-Hop").p == NULL;
 
-    c->state = base_alloc(scope_of(c), sizeof *progress, NULL);
+    c->state = scope_alloc(scope_of(c), sizeof *progress, NULL);
     memcpy(c->state, progress, sizeof *progress);
     if (!runs_elsewhere || !pass_progress(c, str_of(c->run.node))) {
         runs_find_node_of_run(c->node, c->run.id, owner_found, c);

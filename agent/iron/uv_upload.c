@@ -62,8 +62,8 @@ static void job_came(void *arg, const struct answer_error *error, const struct j
 
     job_free(c->job);
     c->job = error == NULL ? job_dup(job) : NULL;
-    if (c->job == NULL) {
-        iron_say(c, 503, "%s", error != NULL ? error->detail : "out of memory");
+    if (error != NULL) {
+        iron_say(c, 503, "%s", error->detail);
     } else {
         node_job_lacks(c->node, str_of(job->name), lacks_came, c);
     }
@@ -238,10 +238,6 @@ void iron_code_upload(struct iron_call *c)
     struct upload *u = scope_alloc(scope_of(c), sizeof *u, upload_release);
     struct err e = { 0 };
 
-    if (u == NULL) {
-        (void)iron_ok(c, -ENOMEM, NULL);
-        return;
-    }
     buf_init(&u->data, JOB_DOCUMENT_MAX);
     c->state = u;
     const int rc = multipart_init(&u->form, http1_header(c->head, "Content-Type"), PARTS_MAX, &e);

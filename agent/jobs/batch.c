@@ -239,8 +239,7 @@ int batch_run(struct str line, const struct job *job, const struct settings *set
 {
     struct job_problems *problems = mem_zalloc(sizeof *problems);
     AUTO_JSON struct json_doc *doc = NULL;
-    int rc = problems == NULL ? err_set(e, -ENOMEM, "cannot read a batch")
-                              : job_json_parse(line, &doc, e);
+    int rc = job_json_parse(line, &doc, e);
 
     if (rc == 0 && json_root(doc)->type != JSON_OBJECT) {
         rc = err_say(e, -EINVAL, "expected a JSON object with the payload and options of one run");

@@ -36,8 +36,8 @@ struct job_iron {
     const char *image, *runtime, *stack, *file_name;
 };
 
-/* Parses the job's "iron" member. A job without that member gives empty strings. -ENOMEM. */
-int job_iron_read(const struct job *j, struct job_iron *ret);
+/* Parses the job's "iron" member. A job without that member gives empty strings. */
+void job_iron_read(const struct job *j, struct job_iron *ret);
 void job_iron_release(struct job_iron *iron);
 #define AUTO_JOB_IRON __attribute__((cleanup(job_iron_release)))
 

@@ -111,9 +111,6 @@ static int format_found_value(const struct job *j, struct json_find *f, char dst
         return rc == -ENOENT ? 0 : rc;
     }
     rc = json_parse(text.p, text.n, NULL, &doc, NULL);
-    if (rc == -ENOMEM) {
-        return rc;
-    }
     /* What json_parse() refuses, such as a huge number or \u0000, stays as it is written. */
     if (rc == 0 && json_real(json_root(doc), &d) && is_short_number(text)) {
         (void)snprintf(number, sizeof number, "%.15g", d);
@@ -162,7 +159,7 @@ static int feed_piece(struct reader *r, struct str piece, struct err *e)
         return err_say(e, -E2BIG, "the form's fields have more than %d bytes", JOB_KEY_FORM_MAX);
     }
     r->is_done = rc != 0; /* format_form_value() finds a multipart form incomplete */
-    return rc == -ENOMEM ? rc : 0;
+    return 0;
 }
 
 /* Appends the decoded value of the field, if the form has it. */
@@ -174,9 +171,6 @@ static int read_only_field(struct str form, struct str wanted, struct buf *out, 
     for (struct str key, value; form_next_field(&form, &key, &value);) {
         buf_reset(&name);
         form_decode(key, &name);
-        if (buf_error(&name) == -ENOMEM) {
-            return -ENOMEM;
-        }
         if (buf_error(&name) != 0 || !str_eq(buf_str(&name), wanted)) {
             continue;
         }
@@ -281,7 +275,7 @@ static int parse_event(const struct job_key_args *payload, struct json_doc **ret
         return json_parse(payload->memory, n, NULL, ret, e);
     }
     AUTO_MEM char *text = mem_alloc(n);
-    const int rc = text != NULL ? payload->read(payload->arg, text, n, 0) : -ENOMEM;
+    const int rc = payload->read(payload->arg, text, n, 0);
     return rc != 0 ? err_set(e, rc, "cannot read the payload") : json_parse(text, n, NULL, ret, e);
 }
 
@@ -307,9 +301,7 @@ static int read_value_of_event(const struct job *j, const struct job_key_args *p
     }
     if (json_flag(event, "isBase64Encoded")) {
         const struct str text = body;
-        if ((body.p = decoded = mem_alloc(text.n)) == NULL) {
-            return -ENOMEM;
-        }
+        body.p = decoded = mem_alloc(text.n);
         if (base64_read(text, decoded, text.n, &body.n) != 0) {
             return err_say(e, -EBADMSG, "the body in the function URL's event is not base64");
         }
@@ -328,26 +320,23 @@ int job_key_read(const struct job *j, const struct job_key_args *payload, char d
         return 0;
     }
     AUTO_MEM struct reader *r = mem_alloc(sizeof *r);
-    int rc = -ENOMEM;
-    if (r != NULL) {
-        memset(r, 0, offsetof(struct reader, piece));
-        char pointer[JOB_PROFILE_KEY_MAX + 1];
-        const bool is_wrapped = job_key_is_payload_wrapped(j);
-        (void)str_copy(pointer, sizeof pointer, str_of(j->profile_key));
-        if (is_wrapped && str_starts(str_of(pointer), "/headers/")) {
-            /* The event has the names of headers in lower case. */
-            for (char *c = pointer; *c != '\0'; c++) {
-                *c = str_lower_char(*c);
-            }
+    memset(r, 0, offsetof(struct reader, piece));
+    char pointer[JOB_PROFILE_KEY_MAX + 1];
+    const bool is_wrapped = job_key_is_payload_wrapped(j);
+    (void)str_copy(pointer, sizeof pointer, str_of(j->profile_key));
+    if (is_wrapped && str_starts(str_of(pointer), "/headers/")) {
+        /* The event has the names of headers in lower case. */
+        for (char *c = pointer; *c != '\0'; c++) {
+            *c = str_lower_char(*c);
         }
-        json_find_init(&r->json, str_of(pointer));
-        buf_init(&r->form, JOB_KEY_FORM_MAX);
-        e = job_key_is_enforced(j) ? e : NULL;
-        rc = is_wrapped ? read_value_of_event(j, payload, r, dst, e)
-                        : read_value(j, payload, r, dst, e);
-        json_find_release(&r->json);
-        buf_release(&r->form);
     }
+    json_find_init(&r->json, str_of(pointer));
+    buf_init(&r->form, JOB_KEY_FORM_MAX);
+    e = job_key_is_enforced(j) ? e : NULL;
+    const int rc =
+        is_wrapped ? read_value_of_event(j, payload, r, dst, e) : read_value(j, payload, r, dst, e);
+    json_find_release(&r->json);
+    buf_release(&r->form);
     if (rc != 0) {
         dst[0] = '\0';
     }

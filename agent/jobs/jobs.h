@@ -52,7 +52,7 @@ struct job_list {
     char **v;
     size_t n;
 };
-int job_list_add(struct job_list *l, struct str s); /* appends a copy of s; -ENOMEM */
+void job_list_add(struct job_list *l, struct str s); /* appends a copy of s */
 bool job_list_has(const struct job_list *l, const char *entry);
 void job_list_release(struct job_list *l);
 
@@ -202,12 +202,10 @@ int job_problems_say(const struct job_problems *ps, struct err *e);
 
 /* Parses a document. name: the job name from the request path ("" for a one-off); a name in the
  * document must equal it. base: the job that a JOB_OVERRIDE applies to, otherwise NULL. settings
- * give the defaults and upper bounds (sandbox.*, node.memory, auth.*).
- *
- * Returns 0 and sets *ret_job. -EBADMSG: not JSON (e has line and column). -EINVAL: `problems`
- * lists what is wrong, by field, and e has the first problem. -E2BIG: the text exceeds
- * JOB_DOCUMENT_MAX or the JSON limits, or its normalised form exceeds half of JOB_TEXT_MAX.
- * -ENOMEM. */
+ * give the defaults and upper bounds (sandbox.*, node.memory, auth.*). Returns 0 and sets *ret_job.
+ * -EBADMSG: not JSON (e has line and column). -EINVAL: `problems` lists what is wrong, by field,
+ * and e has the first problem. -E2BIG: the text exceeds JOB_DOCUMENT_MAX or the JSON limits, or its
+ * normalised form exceeds half of JOB_TEXT_MAX. */
 int job_parse(struct str text, enum job_mode mode, struct str name, const struct job *base,
               const struct settings *settings, struct job **ret_job, struct job_problems *problems,
               struct err *e);
@@ -216,7 +214,7 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
  * problems. */
 int job_parse_stored(struct str text, struct job **ret_job, struct err *e);
 struct job *job_free(struct job *j);      /* NULL is fine; returns NULL */
-struct job *job_dup(const struct job *j); /* copies all but the payload; NULL: no memory */
+struct job *job_dup(const struct job *j); /* copies all but the payload */
 
 /* Writes the members of the normalised document ("name" unless it is a one-off, "image", …) into a
  * JSON object that the caller opens and closes. Revision and times are not written. job_parse()
@@ -258,8 +256,8 @@ struct str job_service_name(const char *entry);
 const char *job_speaks_name(enum job_speaks speaks); /* such as "lambda" */
 
 /* Adds the labels of a JSON object that the document lacks, as options of a run. *ret_dropped
- * counts those that exceed the limits. -ENOMEM. */
-int job_inherit_labels(struct job *j, struct str labels, size_t *ret_dropped);
+ * counts those that exceed the limits. */
+void job_inherit_labels(struct job *j, struct str labels, size_t *ret_dropped);
 /* Initialises a run of this job: calls run_init() and fills in image, command, labels, limits and
  * policy. The caller adds the trigger, digest, payload size and entry node. */
 void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct run *ret);
@@ -271,14 +269,14 @@ static inline uint32_t job_get_incarnation(const struct job *j)
 }
 
 /* The next three functions fill in the fields that a job's row has beside its document, if a
- * release before 0.5 wrote the row. A NULL value changes nothing. -ENOMEM. */
-int job_take_trigger_options(struct job *j, const struct json *v);
-int job_take_callers(struct job *j, const struct json *v);
+ * release before 0.5 wrote the row. A NULL value changes nothing. */
+void job_take_trigger_options(struct job *j, const struct json *v);
+void job_take_callers(struct job *j, const struct json *v);
 void job_take_rates(struct job *j, const struct json *row); /* "rate" and "rate_per_key" */
 
 /* Checks that a submit-only token may set all options in `text`, a JOB_OVERRIDE. -EPERM: e names
  * the forbidden option and lists the allowed ones. Invalid text passes, because job_parse() reports
- * it. -ENOMEM. */
+ * it. */
 int job_callers_check(const struct job *j, struct str text, struct err *e);
 
 /* ---- the options of a run, recovered from its document (job_options.c) ---- */
@@ -292,10 +290,10 @@ void job_options_between(const struct job *base, const struct job *run, bool wit
  * the trigger that started r. */
 void job_options_of_trigger(const struct job *j, const struct run *r, struct buf *out);
 /* Copies to `to` what the run's document `run` has beyond its job's document `base` and beyond run
- * options: the call-back given at submission, and `delivery`. -ENOMEM. */
+ * options: the call-back given at submission, and `delivery`. */
 int job_options_copy_rest(const struct job *base, const struct job *run, struct job *to);
 /* Turns j, a copy of r's document, into a `base` for the functions above, for a node that lacks r's
- * revision. Returns -ENOENT if the document does not say which options it was given, or -ENOMEM. */
+ * revision. Returns -ENOENT if the document does not say which options it was given. */
 int job_remove_given(struct job *j, const struct run *r);
 /* Can the run, with its document j, have been made from that revision of its job? Only the image
  * and the fields of job.variant are compared. */
@@ -303,7 +301,7 @@ bool job_matches_revision(const struct job *j, const struct run *r, const struct
 
 /* job_make_debug() turns a run's document into that of a debug run: `command` (a JSON array, or
  * NULL for `shell`) runs once in a sandbox of its own, preferably on `node`, without call-backs.
- * term: the value of TERM, or empty. Fails with -EINVAL (e has a message) or -ENOMEM. */
+ * term: the value of TERM, or empty. Fails with -EINVAL (e has a message). */
 struct job_debug_args {
     const struct json *command;
     const char *shell;
@@ -330,7 +328,7 @@ void job_w_rates(struct json_w *w, const struct job *j);
 
 enum { JOB_PROFILE_KEY_MAX = 128 };
 /* Sets the profile_key that another node sends separately from the document. -EINVAL (the job is
- * unchanged), -ENOMEM. */
+ * unchanged). */
 int job_take_profile_key(struct job *j, const struct json *v);
 /* If the profile_key names a request header, returns true and that header's name. */
 bool job_profile_header(const struct job *j, struct str *ret_name);

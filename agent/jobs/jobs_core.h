@@ -302,8 +302,8 @@ struct job_effects {
 
 struct job_core;
 
-/* Creates an empty queue. -ENOMEM. */
-int job_core_new(const struct job_core_config *cfg, struct job_core **ret);
+/* Creates an empty queue. */
+struct job_core *job_core_new(const struct job_core_config *cfg);
 struct job_core *job_core_free(struct job_core *c); /* NULL is fine; returns NULL */
 /* Changes the number of runs that may wait. Runs that are already waiting stay, even above the new
  * limit. */

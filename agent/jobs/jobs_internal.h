@@ -16,18 +16,17 @@
 void job_w_limit(struct json_w *w, const char *key, const struct limits_row *row,
                  const struct run_limits *l);
 
-/* Adds or replaces the entry "name=value", and keeps the list sorted by name. -ENOMEM. */
-int job_env_set(struct job_list *env, struct str name, struct str value);
+/* Adds or replaces the entry "name=value", and keeps the list sorted by name. */
+void job_env_set(struct job_list *env, struct str name, struct str value);
 
 /* Parses the JSON of a document or of run options, with limits on depth and size. -EBADMSG: not
- * JSON. -E2BIG, -ENOMEM. */
+ * JSON. -E2BIG. */
 int job_json_parse(struct str text, struct json_doc **ret, struct err *e);
 
 /* Fills *ret with a field name and a formatted message. Returns -EINVAL. */
 int job_problem_say(struct job_problem *ret, const char *field, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
-/* Parses a document's "profile_key" into *j (job_profile.c). -EINVAL: *ret says what is wrong.
- * -ENOMEM. */
+/* Parses a document's "profile_key" into *j (job_profile.c). -EINVAL: *ret says what is wrong. */
 int job_parse_profile_key(const struct json *v, struct job *j, struct job_problem *ret);
 /* Writes the member "secrets" of a job's document. shown: true for the form that users write; false
  * for the stored form, which earlier releases can read too. */

@@ -575,7 +575,7 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP]);
  * An absent member is empty or zero. */
 struct run_stored_cause {
     struct json_doc *doc;
-    int error; /* -ENOMEM: all members are empty */
+    int error; /* -EINVAL: all members are empty */
     struct run_step step;
     struct ulid run;
     struct str job, state; /* of that run; a state means that this run follows or repeats it */

@@ -189,7 +189,7 @@ struct run_stored_cause run_read_cause(const struct run *r)
     const struct json *v = r->cause[0] != '\0' ? parse_cause(r, &doc) : NULL;
     struct run_stored_cause c = {
         .doc = doc,
-        .error = v == NULL && r->cause[0] != '\0' ? -ENOMEM : 0, /* the text was parsed before */
+        .error = v == NULL && r->cause[0] != '\0' ? -EINVAL : 0,
         .job = json_slice(v, "job"),
         .state = json_slice(v, "state"),
         .trigger = json_slice(v, "trigger"),

@@ -8,7 +8,7 @@
  *
  * Pure. The caller sets the time with lease_tick() before any other call, sends the reports that
  * lease_write_next_report() writes, and then reads changed verdicts with
- * lease_pop_changed_verdict(). Functions that return int give 0 or -ENOMEM.
+ * lease_pop_changed_verdict().
  */
 #ifndef AGENT_LEASE_LEASE_H
 #define AGENT_LEASE_LEASE_H
@@ -108,7 +108,7 @@ struct lease_config {
 
 struct lease;
 
-int lease_new(const struct lease_config *cfg, struct lease **ret);
+struct lease *lease_new(const struct lease_config *cfg);
 struct lease *lease_free(struct lease *l); /* NULL is fine; returns NULL */
 /* replicas: how many nodes have each run's record. */
 void lease_configure(struct lease *l, uint64_t lease_ms, uint64_t replicas);
@@ -136,7 +136,7 @@ struct lease_member {
     bool is_runner;    /* the member owns no runs, and coordinates only while it is alone */
 };
 /* Sets the list of members, including this node. A member that is not listed is not present.
- * Returns how many members have stopped being present, or -ENOMEM. */
+ * Returns how many members have stopped being present. */
 int lease_set_members(struct lease *l, const struct lease_member *v, size_t len);
 /* Allows or stops this node's reports to coordinators; none is sent until ready is true. Set it
  * once all of this node's attempts and recent starts have been entered. */
@@ -153,22 +153,22 @@ enum {
 };
 /* Requests a permit, and gives up any permit that the attempt had. The lowest rank is served first.
  */
-int lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t rank,
-                         unsigned flags);
+void lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t rank,
+                          unsigned flags);
 /* Takes a permit without a request, for an attempt that is already active. */
-int lease_hold_permit_for_active_attempt(struct lease *l, const struct lease_use *use);
+void lease_hold_permit_for_active_attempt(struct lease *l, const struct lease_use *use);
 /* An ago_ms that is longer than any rate's period. */
 #define LEASE_LONG_AGO_MS UINT32_MAX
 /* Records that the attempt started ago_ms ago, so that it counts in its job's rates. Only the first
  * call for an attempt has an effect. */
-int lease_record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+void lease_record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* Like lease_record_attempt_start(), but called on the attempt's executor. An owner that restarts
  * may place an attempt a second time, so each executor's start counts. */
-int lease_record_executor_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+void lease_record_executor_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* Call when the attempt may start again, because its owner has restarted or changed. An earlier
  * start moves to a ticket of its own, so that rates count both. lease_request_permit() does this
  * itself. */
-int lease_move_start_to_own_ticket(struct lease *l, struct lease_id id);
+void lease_move_start_to_own_ticket(struct lease *l, struct lease_id id);
 struct lease_left_start {
     struct lease_id id;
     char job[LEASE_NAME_CAP], key[LEASE_NAME_CAP];
@@ -183,11 +183,11 @@ bool lease_iterate_departed_member_starts(const struct lease *l, const void **po
                                           struct lease_left_start *ret);
 /* Like lease_record_attempt_start(), but replaces an earlier time, which may have come from a
  * record. */
-int lease_overwrite_start_time(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+void lease_overwrite_start_time(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* Records that the attempt may be running on `node`, which does not respond. The attempt counts
  * until that node has reported, or until the lease that began ago_ms ago has expired. */
-int lease_mark_possibly_running(struct lease *l, const struct lease_use *use, uint32_t node,
-                                uint64_t ago_ms);
+void lease_mark_possibly_running(struct lease *l, const struct lease_use *use, uint32_t node,
+                                 uint64_t ago_ms);
 /* If lease_mark_possibly_running() has marked the attempt `like` as possibly running on a silent
  * node, marks the attempt `id` in the same way and for as long. Does nothing unless both have
  * tickets. */
@@ -206,7 +206,7 @@ void lease_release_permit(struct lease *l, struct lease_id id, bool ended);
  * lease_record_local_attempt() for each such attempt, then lease_end_local_attempt_list(). An
  * attempt that was not observed since the previous lease_end_local_attempt_list() stops counting.
  */
-int lease_record_local_attempt(struct lease *l, const struct lease_use *use, bool running);
+void lease_record_local_attempt(struct lease *l, const struct lease_use *use, bool running);
 void lease_end_local_attempt_list(struct lease *l);
 /* Should the caller list this machine's attempts with lease_record_local_attempt() now? True if
  * the next report goes to another node, or answers this node's own request, as a coordinator, for
@@ -238,7 +238,7 @@ uint64_t lease_pop_dropped_start_count(struct lease *l);
  * is due. That node gets no further report until lease_handle_report_response() is called for this
  * one. */
 bool lease_write_next_report(struct lease *l, uint32_t *ret_to, struct buf *out);
-/* As a coordinator, processes a member's report and writes the response. -EINVAL, -ENOMEM. */
+/* As a coordinator, processes a member's report and writes the response. -EINVAL. */
 int lease_receive_report(struct lease *l, uint32_t from, struct str report, struct buf *answer);
 /* Processes the response to a report. Pass an empty `answer` if no response came. */
 void lease_handle_report_response(struct lease *l, uint32_t to, struct str answer);

@@ -1,7 +1,6 @@
 /* The coordinator's bookkeeping. What one member reports about one attempt (its ticket) is kept as
  * an entry. The entries of one attempt make up a permit, and a permit counts in the counters of its
  * run, schedule, profile_key value, job and quota. */
-#include <errno.h>
 #include <string.h>
 
 #include "agent/lease/lease_internal.h"
@@ -11,8 +10,7 @@
 
 /* ---- counters ---- */
 
-/* Finds or creates a counter, and returns a new reference to it. Returns NULL if memory runs out.
- */
+/* Finds or creates a counter, and returns a new reference to it. */
 static struct lease_counter *find_or_add_counter(struct lease *l, char kind, struct str a,
                                                  struct str b)
 {
@@ -22,17 +20,14 @@ static struct lease_counter *find_or_add_counter(struct lease *l, char kind, str
     memcpy(name + 2, a.p, a.n);
     memcpy(name + 2 + a.n, b.p, b.n);
     struct lease_counter *c = map_get(&l->counters, (struct str){ name, len });
-    if (c == NULL && (c = mem_zalloc(sizeof *c + len)) != NULL) {
+    if (c == NULL) {
+        c = mem_zalloc(sizeof *c + len);
         c->name = (struct str){ memcpy(c + 1, name, len), len };
         c->timer.tie = ++l->serial;
         list_init(&c->permits);
-        if (map_add(&l->counters, c->name, c) != 0) {
-            c = mem_free(c);
-        }
+        INSIST(map_add(&l->counters, c->name, c) == 0);
     }
-    if (c != NULL) {
-        c->refs++;
-    }
+    c->refs++;
     return c;
 }
 
@@ -48,8 +43,8 @@ void lease_counter_unref(struct lease *l, struct lease_counter *c)
 
 /* Gets a new reference to each counter (of run, schedule, profile_key value, job and quota) in
  * which the reported attempt counts. */
-static int ref_limit_counters(struct lease *l, const struct lease_line *line,
-                              struct lease_counter *ret[LEASE_COUNTERS])
+static void ref_limit_counters(struct lease *l, const struct lease_line *line,
+                               struct lease_counter *ret[LEASE_COUNTERS])
 {
     const struct str job = str_of(line->job.name);
     const struct str none = STR("");
@@ -72,14 +67,7 @@ static int ref_limit_counters(struct lease *l, const struct lease_line *line,
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
         ret[i] =
             names[i].has ? find_or_add_counter(l, names[i].kind, names[i].a, names[i].b) : NULL;
-        if (names[i].has && ret[i] == NULL) {
-            while (i-- > 0) {
-                lease_counter_unref(l, ret[i]);
-            }
-            return -ENOMEM;
-        }
     }
-    return 0;
 }
 
 /* ---- permits ---- */
@@ -198,26 +186,21 @@ static struct lease_permit *permit_new(struct lease *l, const struct lease_id *i
 {
     struct lease_permit *p = mem_zalloc(sizeof *p);
 
-    if (p == NULL) {
-        return NULL;
-    }
     p->id = *id;
     p->starts[0].node.tie = p->starts[1].node.tie = ++l->serial;
     list_init(&p->entries);
     list_init(&p->of_key);
-    return map_add(&l->permits, lease_make_attempt_key(&p->id), p) == 0 ? p : mem_free(p);
+    INSIST(map_add(&l->permits, lease_make_attempt_key(&p->id), p) == 0);
+    return p;
 }
 
 /* Attaches the permit to the counters that the line names. */
-static int attach_permit_to_counters(struct lease *l, struct lease_permit *p,
-                                     const struct lease_line *line)
+static void attach_permit_to_counters(struct lease *l, struct lease_permit *p,
+                                      const struct lease_line *line)
 {
     struct lease_counter *counters[LEASE_COUNTERS];
-    const int rc = ref_limit_counters(l, line, counters);
 
-    if (rc != 0) {
-        return rc;
-    }
+    ref_limit_counters(l, line, counters);
     /* A line that only reports a past start, which the member has read from its store, names no
      * schedule. Keep the schedule that is known. */
     if ((line->state & LEASE_LINE_ALIVE) == LEASE_LINE_STARTED &&
@@ -232,7 +215,6 @@ static int attach_permit_to_counters(struct lease *l, struct lease_permit *p,
         lease_counter_unref(l, p->counters[i]);
         p->counters[i] = counters[i];
     }
-    return 0;
 }
 
 /* ---- entries ---- */
@@ -254,15 +236,13 @@ static struct lease_entry *create_reported_ticket(struct lease *l, struct lease_
 {
     struct lease_entry *e = mem_zalloc(sizeof *e);
 
-    if (e != NULL) {
-        e->permit = p;
-        e->link = link;
-        e->turn.tie = ++l->serial;
-        list_init(&e->untold);
-        list_init(&e->doubt);
-        list_push_back(&p->entries, &e->of_permit);
-        list_push_back(&link->in.entries, &e->of_link);
-    }
+    e->permit = p;
+    e->link = link;
+    e->turn.tie = ++l->serial;
+    list_init(&e->untold);
+    list_init(&e->doubt);
+    list_push_back(&p->entries, &e->of_permit);
+    list_push_back(&link->in.entries, &e->of_link);
     return e;
 }
 
@@ -336,8 +316,11 @@ int lease_apply_report_line(struct lease *l, struct lease_link *from, const stru
     struct lease_permit *p = map_get(&l->permits, lease_make_attempt_key(&line->id));
     const bool is_gone = (line->state & LEASE_LINE_ALIVE) == 0;
 
-    if (p == NULL && (is_gone || (p = permit_new(l, &line->id)) == NULL)) {
-        return is_gone ? 0 : -ENOMEM;
+    if (p == NULL && is_gone) {
+        return 0;
+    }
+    if (p == NULL) {
+        p = permit_new(l, &line->id);
     }
     struct lease_entry *e = find_reported_ticket(p, from);
     p->ended = p->ended || (line->state & LEASE_LINE_ENDED) != 0;
@@ -345,14 +328,16 @@ int lease_apply_report_line(struct lease *l, struct lease_link *from, const stru
         lease_drop_reported_ticket(l, e);
         return 0;
     }
-    const bool ok = is_gone || (attach_permit_to_counters(l, p, line) == 0 &&
-                                (e != NULL || (e = create_reported_ticket(l, p, from))));
-    if (ok && !is_gone) {
+    if (!is_gone) {
+        attach_permit_to_counters(l, p, line);
+        if (e == NULL) {
+            e = create_reported_ticket(l, p, from);
+        }
         update_ticket_from_report(l, e, line);
     }
     lease_update_permit_counters(l, p);
     permit_free_if_unused(l, p);
-    return ok ? (line->state & LEASE_LINE_DOUBTS) != 0 : -ENOMEM;
+    return (line->state & LEASE_LINE_DOUBTS) != 0;
 }
 
 void lease_drop_suspected_attempts(struct lease *l, const struct lease_link *link)

@@ -200,7 +200,7 @@ void lease_free_tickets(struct lease *l);
 /* -- lease_book.c -- */
 /* Applies one line of a member's report, which describes one attempt. Returns 1 if the line says
  * that the attempt may be running on a silent node, so that a new report from that node is needed.
- * Otherwise returns 0 or -ENOMEM. */
+ * Otherwise returns 0. */
 int lease_apply_report_line(struct lease *l, struct lease_link *from,
                             const struct lease_line *line);
 void lease_drop_reported_ticket(struct lease *l, struct lease_entry *e);

@@ -77,14 +77,12 @@ static struct lease_link *create_member_link(struct lease *l, uint32_t id)
 {
     struct lease_link *link = mem_zalloc(sizeof *link);
 
-    if (link != NULL) {
-        link->member.id = id;
-        link->absent_ms = l->now_ms;
-        link->out.session = ++l->serial;
-        list_init(&link->in.entries);
-        list_init(&link->in.untold);
-        list_push_back(&l->links, &link->link);
-    }
+    link->member.id = id;
+    link->absent_ms = l->now_ms;
+    link->out.session = ++l->serial;
+    list_init(&link->in.entries);
+    list_init(&link->in.untold);
+    list_push_back(&l->links, &link->link);
     return link;
 }
 
@@ -207,15 +205,13 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
 {
     struct list *hint = l->links.next; /* the members usually come in the same order as last time */
     int lost = 0;
-    int rc = 0;
 
     for (size_t i = 0; i < len; i++) {
         struct lease_link *link =
             hint != &l->links ? LIST_ITEM(hint, struct lease_link, link) : NULL;
         link = link != NULL && link->member.id == v[i].id ? link : find_member_link(l, v[i].id);
-        if (link == NULL && (v[i].present || may_be_unheard(l, &v[i], l->now_ms)) &&
-            (link = create_member_link(l, v[i].id)) == NULL) {
-            rc = -ENOMEM;
+        if (link == NULL && (v[i].present || may_be_unheard(l, &v[i], l->now_ms))) {
+            link = create_member_link(l, v[i].id);
         }
         if (link != NULL) {
             struct lease_member m = v[i];
@@ -236,7 +232,7 @@ int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
     }
     choose_coordinators_if_changed(l);
     lease_decide_waiting_requests(l);
-    return rc != 0 ? rc : lost;
+    return lost;
 }
 
 void lease_set_ready_to_report(struct lease *l, bool ready)
@@ -584,14 +580,11 @@ uint64_t lease_get_deadline_ms(const struct lease *l)
 
 /* ---- start and end ---- */
 
-int lease_new(const struct lease_config *cfg, struct lease **ret)
+struct lease *lease_new(const struct lease_config *cfg)
 {
     const struct lease_member self = { .id = cfg->self, .present = true };
     struct lease *l = mem_zalloc(sizeof *l);
 
-    if (l == NULL) {
-        return -ENOMEM;
-    }
     l->cfg = *cfg;
     l->resumed_ms = 1;
     /* Start at a random term, so that a member's echo of an earlier process's term cannot match. */
@@ -611,12 +604,9 @@ int lease_new(const struct lease_config *cfg, struct lease **ret)
         list_init(&l->shards[shard].tickets);
         list_init(&l->shards[shard].changed);
     }
-    if (create_member_link(l, cfg->self) == NULL) {
-        lease_free(l);
-        return -ENOMEM;
-    }
-    *ret = l;
-    return lease_set_members(l, &self, 1);
+    (void)create_member_link(l, cfg->self);
+    (void)lease_set_members(l, &self, 1);
+    return l;
 }
 
 void lease_configure(struct lease *l, uint64_t lease_ms, uint64_t replicas)

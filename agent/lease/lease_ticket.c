@@ -1,6 +1,5 @@
 /* The member's side: a ticket for each attempt for which this node wants or holds a permit, that it
  * observes as the executor, or that may still run on a silent node (a doubt). */
-#include <errno.h>
 #include <string.h>
 
 #include "agent/lease/lease_ticket.h"
@@ -37,13 +36,12 @@ static struct job *find_or_add_job(struct lease *l, const struct lease_job *spec
 {
     struct job *job = map_get(&l->jobs, str_of(spec->name));
 
-    if (job == NULL && (job = mem_zalloc(sizeof *job)) != NULL) {
+    if (job == NULL) {
+        job = mem_zalloc(sizeof *job);
         job->spec = *spec;
         job->shard = lease_get_job_shard(spec);
         list_init(&job->tickets);
-        if (map_add(&l->jobs, str_of(job->spec.name), job) != 0) {
-            job = mem_free(job);
-        }
+        INSIST(map_add(&l->jobs, str_of(job->spec.name), job) == 0);
     }
     return job;
 }
@@ -57,7 +55,7 @@ static bool set_ticket_schedule(struct ticket *t, const struct lease_use *use)
     return !str_eqs(name, t->schedule) && str_copy(t->schedule, sizeof t->schedule, name) == 0;
 }
 
-/* Finds or creates the attempt's ticket. Returns NULL if memory runs out. */
+/* Finds or creates the attempt's ticket. */
 static struct ticket *find_or_add_ticket(struct lease *l, const struct lease_use *use)
 {
     struct ticket *t = find_ticket(l, &use->id);
@@ -66,17 +64,9 @@ static struct ticket *find_or_add_ticket(struct lease *l, const struct lease_use
         return t;
     }
     struct job *job = find_or_add_job(l, use->job);
-    if (job == NULL) {
-        return NULL;
-    }
     t = mem_alloc(sizeof *t);
-    if (t != NULL) {
-        *t = (struct ticket){ .id = use->id, .job = job, .amount = use->amount };
-    }
-    if (t == NULL || map_add(&l->tickets, lease_make_attempt_key(&t->id), t) != 0) {
-        job_free_if_unused(l, job);
-        return mem_free(t);
-    }
+    *t = (struct ticket){ .id = use->id, .job = job, .amount = use->amount };
+    INSIST(map_add(&l->tickets, lease_make_attempt_key(&t->id), t) == 0);
     (void)str_copy(t->key, sizeof t->key, str_slice(str_of(use->key), 0, sizeof t->key - 1));
     (void)set_ticket_schedule(t, use);
     t->expiry.tie = ++l->serial;
@@ -187,37 +177,30 @@ static unsigned combine_state_bits(const struct ticket *t, unsigned set, unsigne
 
 /* ---- calls from the run's owner and its executor ---- */
 
-int lease_move_start_to_own_ticket(struct lease *l, struct lease_id id)
+void lease_move_start_to_own_ticket(struct lease *l, struct lease_id id)
 {
     const unsigned start_bits = LEASE_LINE_STARTED | LEASE_LINE_HERE;
     struct ticket *t = find_ticket(l, &id);
 
     if (t == NULL || (t->state & LEASE_LINE_STARTED) == 0) {
-        return 0;
+        return;
     }
     struct lease_use use = { .id = id, .job = &t->job->spec, .key = t->key };
     while (find_ticket(l, &use.id) != NULL) {
         use.id.attempt += DETACHED_STEP;
     }
     struct ticket *detached = find_or_add_ticket(l, &use);
-    if (detached == NULL) {
-        return -ENOMEM;
-    }
     detached->started_ms = t->started_ms;
     update_ticket(l, detached, t->state & start_bits);
     update_ticket(l, t, combine_state_bits(t, 0, start_bits | LEASE_LINE_ENDED));
-    return 0;
 }
 
-int lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t rank,
-                         unsigned flags)
+void lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t rank,
+                          unsigned flags)
 {
-    struct ticket *t =
-        lease_move_start_to_own_ticket(l, use->id) == 0 ? find_or_add_ticket(l, use) : NULL;
+    lease_move_start_to_own_ticket(l, use->id);
+    struct ticket *t = find_or_add_ticket(l, use);
 
-    if (t == NULL) {
-        return -ENOMEM;
-    }
     t->number = ++l->serial;
     t->rank = rank;
     t->ask_flags = (uint8_t)flags;
@@ -227,78 +210,68 @@ int lease_request_permit(struct lease *l, const struct lease_use *use, uint64_t 
     list_remove(&t->news);
     update_ticket(l, t,
                   combine_state_bits(t, LEASE_LINE_WANTS, LEASE_LINE_HOLDS | LEASE_LINE_ENDED));
-    return 0;
 }
 
-int lease_hold_permit_for_active_attempt(struct lease *l, const struct lease_use *use)
+void lease_hold_permit_for_active_attempt(struct lease *l, const struct lease_use *use)
 {
     struct ticket *t = find_or_add_ticket(l, use);
 
-    if (t != NULL && (set_ticket_schedule(t, use) || (t->state & LEASE_LINE_HOLDS) == 0)) {
+    if (set_ticket_schedule(t, use) || (t->state & LEASE_LINE_HOLDS) == 0) {
         update_ticket(l, t,
                       combine_state_bits(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS | LEASE_LINE_ENDED));
     }
-    return t != NULL ? 0 : -ENOMEM;
 }
 
-static int record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms,
-                                unsigned state)
+static void record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms,
+                                 unsigned state)
 {
     const int64_t started_ms = (int64_t)l->now_ms - (int64_t)ago_ms;
 
     if (get_rate_expiry_ms(use->job, use->key, started_ms) == 0 &&
         find_ticket(l, &use->id) == NULL) {
-        return 0;
+        return;
     }
     struct ticket *t = find_or_add_ticket(l, use);
-    if (t == NULL) {
-        return -ENOMEM;
-    }
     if ((t->state & state) != state) {
         const bool is_full = l->starts >= LEASE_STARTS_MAX;
         l->dropped += is_full;
         t->started_ms = is_full ? INT32_MIN : started_ms;
         update_ticket(l, t, combine_state_bits(t, state, 0));
     }
-    return 0;
 }
 
-int lease_record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+void lease_record_attempt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
-    return record_attempt_start(l, use, ago_ms, LEASE_LINE_STARTED);
+    record_attempt_start(l, use, ago_ms, LEASE_LINE_STARTED);
 }
 
-int lease_record_executor_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+void lease_record_executor_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
-    return record_attempt_start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
+    record_attempt_start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
 }
 
-int lease_overwrite_start_time(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+void lease_overwrite_start_time(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
     struct ticket *t = find_ticket(l, &use->id);
 
     if (t != NULL && t->started_ms < (int64_t)l->now_ms - (int64_t)ago_ms) {
         set_ticket_state(l, t, combine_state_bits(t, 0, LEASE_LINE_STARTED));
     }
-    return lease_record_attempt_start(l, use, ago_ms);
+    lease_record_attempt_start(l, use, ago_ms);
 }
 
-int lease_mark_possibly_running(struct lease *l, const struct lease_use *use, uint32_t node,
-                                uint64_t ago_ms)
+void lease_mark_possibly_running(struct lease *l, const struct lease_use *use, uint32_t node,
+                                 uint64_t ago_ms)
 {
     if (ago_ms >= l->cfg.lease_ms) {
-        return 0;
+        return;
     }
     struct ticket *t = find_or_add_ticket(l, use);
 
-    if (t == NULL) {
-        return -ENOMEM;
-    }
     t->doubted = node;
     t->doubt_to_ms = l->now_ms + l->cfg.lease_ms - ago_ms;
     (void)set_ticket_schedule(t, use);
     update_ticket(l, t, combine_state_bits(t, LEASE_LINE_DOUBTS, 0));
-    return 0;
 }
 
 void lease_copy_possibly_running_mark(struct lease *l, struct lease_id id, struct lease_id like)
@@ -348,13 +321,10 @@ void lease_release_permit(struct lease *l, struct lease_id id, bool ended)
                       : combine_state_bits(t, 0, owned));
 }
 
-int lease_record_local_attempt(struct lease *l, const struct lease_use *use, bool running)
+void lease_record_local_attempt(struct lease *l, const struct lease_use *use, bool running)
 {
     struct ticket *t = find_or_add_ticket(l, use);
 
-    if (t == NULL) {
-        return -ENOMEM;
-    }
     t->running = running;
     list_remove(&t->observed);
     list_push_back(&l->observed, &t->observed);
@@ -363,7 +333,6 @@ int lease_record_local_attempt(struct lease *l, const struct lease_use *use, boo
         t->amount = use->amount;
         update_ticket(l, t, combine_state_bits(t, LEASE_LINE_OBSERVED, 0));
     }
-    return 0;
 }
 
 void lease_end_local_attempt_list(struct lease *l)

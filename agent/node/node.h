@@ -140,8 +140,7 @@ void node_status(struct node *n, answer_text_fn *fn, void *arg); /* Status */
 /* A Status that counts only the jobs whose names begin with the prefix. */
 void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, void *arg);
 /* Appends {"caches": […]}: this node's of that job and that name, where empty means any. With
- * `forget`, which needs a job, no later run finds them. -ENOMEM; -Exxx: the launcher is not there.
- */
+ * `forget`, which needs a job, no later run finds them. -Exxx: the launcher is not there. */
 int node_caches(struct node *n, struct str job, struct str name, bool forget, struct buf *out);
 /* Prometheus text. The API appends its own families. */
 void node_metrics(struct node *n, struct buf *out);

@@ -77,7 +77,7 @@ static void owner_closed(struct loop_owner *o);
 
 int node_start(const struct node_options *opt, struct node **ret, struct err *e)
 {
-    struct whole *w = base_new(sizeof *w, "the node");
+    struct whole *w = mem_zalloc(sizeof *w);
     struct node *n = &w->node;
     int rc = 0;
 

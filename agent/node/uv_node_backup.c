@@ -236,7 +236,7 @@ static int job_restore(const struct restoring *x, struct err *e)
     if (rc != 0) {
         return rc;
     }
-    q->problems = base_new(sizeof *q->problems, "a job document");
+    q->problems = mem_zalloc(sizeof *q->problems);
     struct job *job = runs_job_parse(q->node, buf_str(&text), JOB_REGISTERED, x->name, NULL,
                                      q->problems, &q->error);
     if (job != NULL) {
@@ -483,9 +483,7 @@ static void names_add(struct names *names, struct str name)
     if (str_copy(text, sizeof text, name) != 0 || strcmp(text, names->after) <= 0) {
         return;
     }
-    if (buf_add(&names->text, text, name.n + 1) != 0) {
-        base_out_of_memory("a backup");
-    }
+    INSIST(buf_add(&names->text, text, name.n + 1) == 0);
     names->len++;
 }
 
@@ -597,7 +595,7 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
         return;
     }
     names_find(n, kind, &names);
-    AUTO_MEM const char **sorted = base_new((names.len + 1) * sizeof *sorted, "a backup");
+    AUTO_MEM const char **sorted = mem_zalloc((names.len + 1) * sizeof *sorted);
     for (size_t i = 0, at = 0; i < names.len; i++) {
         sorted[i] = names.text.data + at;
         at += strlen(sorted[i]) + 1;

@@ -76,7 +76,7 @@ bool node_job_resolve_conflict(struct node *n, const struct job *winner,
         job_free(loser);
         return false;
     }
-    struct conflict *x = base_open(&n->scope, sizeof *x, release_conflict);
+    struct conflict *x = scope_open(&n->scope, sizeof *x, release_conflict);
     x->node = n;
     x->loser = loser;
     n->jobs->conflicts++;

@@ -140,7 +140,7 @@ static void on_dropped(void *arg, int status)
 
 static void drop(struct node *n, struct str name)
 {
-    struct dropping *x = base_open(&n->scope, sizeof *x, NULL);
+    struct dropping *x = scope_open(&n->scope, sizeof *x, NULL);
 
     x->node = n;
     (void)str_copy(x->name, sizeof x->name, name);
@@ -214,7 +214,7 @@ static void follow_all(void *arg)
 
 static int start(struct node *n, struct err *e)
 {
-    n->jobs = base_new(sizeof *n->jobs, "the jobs");
+    n->jobs = mem_zalloc(sizeof *n->jobs);
     list_init(&n->jobs->locks);
     n->jobs->last_ticket = (uint64_t)sys_wall_us();
     node_grants_init(n);

@@ -89,7 +89,7 @@ static struct latest_change *allocate_latest(struct jobs *all)
         latest = LIST_ITEM(all->latest.next, struct latest_change, link);
         (void)map_remove(&all->latest_by_job, str_of(latest->job));
     } else {
-        latest = base_new(sizeof *latest, "the latest change of a job");
+        latest = mem_zalloc(sizeof *latest);
         list_init(&latest->link);
     }
     return latest;
@@ -118,9 +118,7 @@ static void compare_with_latest(const struct grant *g, struct json_w *w)
     memcpy(latest->job, g->job, sizeof latest->job);
     list_remove(&latest->link);
     list_push_back(&all->latest, &latest->link);
-    if (map_add(&all->latest_by_job, str_of(latest->job), latest) != 0) {
-        base_out_of_memory("the latest change of a job");
-    }
+    INSIST(map_add(&all->latest_by_job, str_of(latest->job), latest) == 0);
 }
 
 static void answer_granted(void *arg, int status, uint32_t last_revision)
@@ -227,7 +225,7 @@ void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, s
         query_refuse(q, ANSWER_QUEUE_FULL, "too many jobs are being changed at once");
         return;
     }
-    g = base_open(&n->scope, sizeof *g, NULL);
+    g = scope_open(&n->scope, sizeof *g, NULL);
     *g = (struct grant){ .node = n, .member = member, .ticket = ticket, .query = q };
     uint64_t age_ms = 0;
     (void)json_uint(json_get(json_root(doc), "age_ms"), INT64_MAX, &age_ms);

@@ -106,7 +106,7 @@ static void wait_for_cluster(void *arg)
 
 void node_import_start(struct node *n, void (*done)(void *node))
 {
-    struct import *x = base_open(&n->scope, sizeof *x, NULL);
+    struct import *x = scope_open(&n->scope, sizeof *x, NULL);
 
     x->node = n;
     x->done = done;

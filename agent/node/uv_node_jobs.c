@@ -68,7 +68,7 @@ static void change_release(void *p)
  * which may be NULL. */
 static struct change *change_new(struct query *q, struct job *job)
 {
-    struct change *x = base_alloc(scope_of(q), sizeof *x, change_release);
+    struct change *x = scope_alloc(scope_of(q), sizeof *x, change_release);
 
     *x = (struct change){ .query = q, .job = job };
     return x;
@@ -130,9 +130,8 @@ static struct job *read_current(const struct node *n, const char *name)
     struct table_row_view row;
     struct job *job = NULL;
 
-    if (table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(name), &row) &&
-        row_job_parse(row.key, row.value, &job, NULL) == -ENOMEM) {
-        base_out_of_memory("a job document");
+    if (table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(name), &row)) {
+        (void)row_job_parse(row.key, row.value, &job, NULL);
     }
     return job;
 }
@@ -149,9 +148,8 @@ static void inherit_from_current(struct node *n, struct job *job, const struct j
         !supply_find_movable_tag(n, str_of(job->image), &ref, &tagged)) {
         tagged = (struct digest){ .algo = DIGEST_NONE };
     }
-    if (now != NULL && now->trigger_ids != NULL &&
-        (job->trigger_ids = mem_strdup(now->trigger_ids)) == NULL) {
-        base_out_of_memory("a job document");
+    if (now != NULL && now->trigger_ids != NULL) {
+        job->trigger_ids = mem_strdup(now->trigger_ids);
     }
     job->image_digest = now != NULL ? now->image_digest : tagged;
     if (now == NULL) {
@@ -347,7 +345,7 @@ static void answer_parsed(void *arg)
 static struct job *parse(struct query *q, const struct caller *caller, struct str name,
                          struct str document, answer_job_fn *fn, bool answer)
 {
-    struct job_problems *problems = base_new(sizeof *problems, "a job document");
+    struct job_problems *problems = mem_zalloc(sizeof *problems);
 
     q->fn.job = fn;
     q->problems = problems;

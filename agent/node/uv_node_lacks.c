@@ -280,8 +280,8 @@ static void check_image(void *arg)
         answer(q);
     } else if (supply_may_hear_of_holder(n, &ref) && x->holder_looks++ < HOLDER_LOOKS_MAX) {
         scope_timer_start(scope_of(q), &x->timer, HOLDER_EVERY_MS, 0, check_image, q);
-    } else if (supply_lookup(n, scope_of(q), &ref, on_image, q) != 0) {
-        answer(q);
+    } else {
+        supply_lookup(n, scope_of(q), &ref, on_image, q);
     }
 }
 
@@ -290,7 +290,7 @@ static void check_all(struct query *q, const struct job *job,
                       const struct node_preview_args *deploy)
 {
     const struct trigger_set *set = triggers_find(q->node, str_of(job->name));
-    struct lacks *x = base_new(sizeof *x, "what a job lacks");
+    struct lacks *x = mem_zalloc(sizeof *x);
 
     q->state = x;
     x->is_preview = deploy->document != NULL;
@@ -366,7 +366,7 @@ void node_job_preview(struct node *n, const struct caller *caller, struct str na
     struct job *job = NULL;
     struct json_w w;
 
-    q->problems = base_new(sizeof *q->problems, "a job document");
+    q->problems = mem_zalloc(sizeof *q->problems);
     json_w_init(&w, &text, false);
     json_w_value(&w, args->document);
     triggers_draft_init(n);

@@ -218,7 +218,7 @@ static void release(void *arg)
 void node_job_lock(struct node *n, struct scope *scope, const char *job,
                    const struct node_change *how, node_locked_fn *fn, void *arg)
 {
-    struct job_lock *x = base_alloc(scope, sizeof *x, NULL);
+    struct job_lock *x = scope_alloc(scope, sizeof *x, NULL);
 
     *x = (struct job_lock){ .node = n, .ticket = ++n->jobs->last_ticket, .fn = fn, .arg = arg };
     x->began_ms = (int64_t)loop_now_ms(n->loop) - (int64_t)how->age_ms;

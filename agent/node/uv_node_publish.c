@@ -37,7 +37,7 @@ struct status {
 
 struct status *node_published_new(struct node *n)
 {
-    struct status *s = base_new(sizeof(*s), "what is told of runs");
+    struct status *s = mem_zalloc(sizeof(*s));
 
     s->started_us = sys_wall_us() - (int64_t)(loop_now_ms(n->loop) - n->started_ms) * 1000;
     /* matches no real count, so that failures from before this start are published too */
@@ -258,7 +258,7 @@ static void rows_read(struct node *n, struct str owner, struct member_rows *m)
 
     if (row_of(n, TABLE_CAPABILITY, owner, STR(""), m, &row)) {
         m->is = mem_zalloc(sizeof(*m->is));
-        if (m->is != NULL && row_capability_parse(row.value, m->is, NULL) != 0) {
+        if (row_capability_parse(row.value, m->is, NULL) != 0) {
             m->is = mem_free(m->is);
         }
     }
@@ -501,7 +501,7 @@ void node_absent_status(struct node *n, const struct roster_absent *absent, stru
 {
     const struct member *known = member_find(n, str_of(absent->name));
     struct member p = known != NULL ? *known : (struct member){ .alive = false };
-    struct member_rows m = { .is = base_new(sizeof *m.is, "a node's capabilities") };
+    struct member_rows m = { .is = mem_zalloc(sizeof *m.is) };
     struct json_w w;
 
     (void)str_copy(p.name, sizeof p.name, str_of(absent->name));

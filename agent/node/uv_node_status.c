@@ -369,7 +369,7 @@ void node_status(struct node *n, answer_text_fn *fn, void *arg)
 void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct counts *c = base_new(sizeof *c, "the counts of jobs");
+    struct counts *c = mem_zalloc(sizeof *c);
     struct route_savings savings;
 
     q->state = c;

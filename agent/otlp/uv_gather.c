@@ -1,7 +1,6 @@
 /* Builds the spans and log records of a run that has ended. Its earlier attempts are fetched from
  * the store, and its logs are read in a pool thread. The store and the pool each get only one
  * request at a time, so that this work does not delay runs. */
-#include <errno.h>
 
 #include "agent/base/uv_bodies.h"
 #include "agent/cluster/rows.h"
@@ -64,7 +63,7 @@ static void logs_work(void *p)
     LIST_EACH (pos, &job->logs) {
         struct log_job *j = LIST_ITEM(pos, struct log_job, link);
         AUTO_MEM struct otlp_tail *t = mem_zalloc(sizeof *t);
-        j->rc = t != NULL ? tail_read(&job->dirs, &j->source, t) : -ENOMEM;
+        j->rc = tail_read(&job->dirs, &j->source, t);
         j->rc = j->rc == 0 ? otlp_log_records(&j->source, t, &j->text, &j->records) : j->rc;
     }
 }
@@ -273,7 +272,7 @@ void otlp_gather_init(struct otlp *o)
 {
     list_init(&o->retried);
     list_init(&o->logs);
-    o->reading = base_alloc(&o->scope, sizeof *o->reading, logs_release);
+    o->reading = scope_alloc(&o->scope, sizeof *o->reading, logs_release);
     o->reading->dirs = o->node->dirs;
     list_init(&o->reading->logs);
 }

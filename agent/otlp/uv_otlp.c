@@ -121,7 +121,7 @@ static void batch_send(struct otlp_lane *l)
             http_call_new(o->http, &to, "POST", o->endpoint.path[l->signal], ANSWER_BYTES, &events);
     }
     if (l->call == NULL) {
-        answered(l, 0, "there is no memory for a request");
+        answered(l, 0, "the request is too large");
         return;
     }
     http_call_header(l->call, "Content-Type", "application/json");
@@ -260,7 +260,7 @@ static int start(struct node *n, struct err *e)
     if (s->endpoint[0] == '\0') {
         return 0;
     }
-    struct otlp *o = base_new(sizeof *o, "traces and logs");
+    struct otlp *o = mem_zalloc(sizeof *o);
     n->otlp = o;
     o->node = n;
     o->warnings = (struct log_limit){ .period_ms = 60000, .burst = 4 };
@@ -281,7 +281,10 @@ static int start(struct node *n, struct err *e)
             0) {
         return err_prefix(e, "otlp.ca_file");
     }
-    return rc == 0 ? http_client_start(n->loop, &http, &o->http, e) : rc;
+    if (rc == 0) {
+        o->http = http_client_start(n->loop, &http);
+    }
+    return rc;
 }
 
 static void reload(struct node *n)

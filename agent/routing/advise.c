@@ -1,5 +1,4 @@
 /* Gathers, job by job, the sums behind the advice on node classes and oversized jobs (advise.h). */
-#include <errno.h>
 #include <math.h>
 #include <string.h>
 
@@ -49,14 +48,12 @@ static struct route_advice_class *class_of(struct route_advice *a,
     return &a->class[k];
 }
 
-int route_advice_new(const struct route_learn *l, const struct route_advice_node *nodes,
-                     size_t nodes_len, double peak_runs, struct route_advice **ret)
+struct route_advice *route_advice_new(const struct route_learn *l,
+                                      const struct route_advice_node *nodes, size_t nodes_len,
+                                      double peak_runs)
 {
     struct route_advice *a = mem_zalloc(sizeof *a);
 
-    if (a == NULL) {
-        return -ENOMEM;
-    }
     a->learn = l;
     a->peak_runs = peak_runs;
     a->nodes = nodes;
@@ -85,8 +82,7 @@ int route_advice_new(const struct route_learn *l, const struct route_advice_node
         route_fleet_add(&a->cost.fleet, str_of(a->class[k].id), 1); /* no spread is asked for */
     }
     a->held.fleet = a->cost.fleet;
-    *ret = a;
-    return 0;
+    return a;
 }
 
 struct route_advice *route_advice_free(struct route_advice *a)

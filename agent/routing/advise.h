@@ -47,9 +47,10 @@ struct route_advice;
 
 /* Creates empty advice. The learned profiles l and the nodes, including their texts, must outlive
  * it and stay unchanged. peak_runs: the mean number of running attempts in the cluster's busiest
- * hour. -ENOMEM. */
-int route_advice_new(const struct route_learn *l, const struct route_advice_node *nodes,
-                     size_t nodes_len, double peak_runs, struct route_advice **ret);
+ * hour. */
+struct route_advice *route_advice_new(const struct route_learn *l,
+                                      const struct route_advice_node *nodes, size_t nodes_len,
+                                      double peak_runs);
 struct route_advice *route_advice_free(struct route_advice *a); /* NULL is fine; returns NULL */
 /* Adds a job to the advice. Call it even for a job that never ran, because its requirements may be
  * a reason to keep a class of nodes. */

@@ -10,13 +10,10 @@
 
 enum { ROWS_DEFAULT = 65536, TRIAL_CHANGES = 256 };
 
-int route_learn_new(const struct route_learn_config *cfg, struct route_learn **ret)
+struct route_learn *route_learn_new(const struct route_learn_config *cfg)
 {
     struct route_learn *l = mem_zalloc(sizeof *l);
 
-    if (l == NULL) {
-        return -ENOMEM;
-    }
     REQUIRE(strchr(cfg->node, '/') == NULL && cfg->node[0] != '\0');
     (void)str_copy(l->node, sizeof l->node, str_slice(str_of(cfg->node), 0, sizeof l->node - 1));
     (void)str_copy(l->class_id, sizeof l->class_id, str_of(cfg->class_id));
@@ -29,8 +26,7 @@ int route_learn_new(const struct route_learn_config *cfg, struct route_learn **r
     map_init(&l->by_name, l->rows_max + ROUTE_STEP_ROWS_MAX, cfg->k0, cfg->k1);
     map_init(&l->by_node, l->rows_max + ROUTE_STEP_ROWS_MAX + ROUTE_HEALTH_MAX, cfg->k0, cfg->k1);
     l->nodes = 1;
-    *ret = l;
-    return 0;
+    return l;
 }
 
 struct route_learn *route_learn_free(struct route_learn *l)
@@ -74,7 +70,7 @@ struct route_node *route_learn_add_node(struct route_learn *l, struct str name)
         return node;
     }
     node = mem_zalloc(sizeof *node);
-    if (node == NULL || str_copy(node->name, sizeof node->name, name) != 0 ||
+    if (str_copy(node->name, sizeof node->name, name) != 0 ||
         map_add(&l->by_node, str_of(node->name), node) != 0) {
         return mem_free(node);
     }
@@ -92,25 +88,20 @@ void route_learn_prune_node(struct route_learn *l, struct route_node *node)
 /* ---- the tree: jobs, variants, rows ---- */
 
 /* Inserts `value` at index `at` of a growing array of pointers. */
-static int array_insert(void *array_ptr, size_t *len, size_t *cap, size_t at, void *value)
+static void array_insert(void *array_ptr, size_t *len, size_t *cap, size_t at, void *value)
 {
     void **v;
 
     memcpy(&v, array_ptr, sizeof v);
     if (*len == *cap) {
         size_t more = *cap == 0 ? 4 : *cap * 2;
-        void **grown = mem_realloc(v, more * sizeof *v);
-        if (grown == NULL) {
-            return -ENOMEM;
-        }
-        v = grown;
+        v = mem_realloc(v, more * sizeof *v);
         *cap = more;
         memcpy(array_ptr, &v, sizeof v);
     }
     memmove(&v[at + 1], &v[at], (*len - at) * sizeof *v);
     v[at] = value;
     ++*len;
-    return 0;
 }
 
 static size_t job_place(const struct route_learn *l, struct str name)
@@ -137,14 +128,9 @@ static struct route_known *job_make(struct route_learn *l, struct str name)
         return j;
     }
     j = mem_zalloc(sizeof *j);
-    if (j == NULL || str_copy(j->name, sizeof j->name, name) != 0 ||
-        map_add(&l->by_name, str_of(j->name), j) != 0) {
-        return mem_free(j);
-    }
-    if (array_insert(&l->jobs, &l->jobs_len, &l->jobs_cap, job_place(l, name), j) != 0) {
-        (void)map_remove(&l->by_name, name);
-        return mem_free(j);
-    }
+    INSIST(str_copy(j->name, sizeof j->name, name) == 0);
+    INSIST(map_add(&l->by_name, str_of(j->name), j) == 0); /* every job has a row */
+    array_insert(&l->jobs, &l->jobs_len, &l->jobs_cap, job_place(l, name), j);
     return j;
 }
 
@@ -162,14 +148,13 @@ static struct route_profile *profile_make(struct route_known *j, uint32_t varian
 {
     struct route_profile *p = profile_find(j, variant);
 
-    if (p != NULL || (p = mem_zalloc(sizeof *p)) == NULL) {
+    if (p != NULL) {
         return p;
     }
+    p = mem_zalloc(sizeof *p);
     p->job = j;
     p->variant = variant;
-    if (array_insert(&j->profiles, &j->len, &j->cap, 0, p) != 0) {
-        return mem_free(p);
-    }
+    array_insert(&j->profiles, &j->len, &j->cap, 0, p);
     return p;
 }
 
@@ -229,55 +214,27 @@ static bool make_room(struct route_learn *l, bool is_step)
 static int entry_make(struct route_learn *l, const struct route_row *keyed,
                       struct route_entry **ret)
 {
-    struct route_entry *e = mem_zalloc(sizeof *e);
-    struct route_known *j = NULL;
-    struct route_profile *p = NULL;
-    int rc = -ENOMEM;
-
     if (!make_room(l, route_is_step(str_of(keyed->job)))) {
-        mem_free(e);
         return -ENOBUFS;
     }
-    if (e == NULL) {
-        return rc;
+    struct route_node *node = route_learn_add_node(l, str_of(keyed->origin));
+    if (node == NULL) {
+        return -ENOBUFS;
     }
+    struct route_entry *e = mem_zalloc(sizeof *e);
+    size_t at = 0;
+
     e->row = *keyed;
     e->key_len = route_row_key(keyed, e->key);
     list_init(&e->link);
-    e->node = route_learn_add_node(l, str_of(keyed->origin));
-    j = e->node != NULL ? job_make(l, str_of(keyed->job)) : NULL;
-    if (j != NULL) {
-        p = profile_make(j, keyed->variant);
+    e->node = node;
+    struct route_profile *p = profile_make(job_make(l, str_of(keyed->job)), keyed->variant);
+    while (at < p->len && row_order(&p->rows[at]->row, keyed) < 0) {
+        at++;
     }
-    if (p != NULL) {
-        size_t at = 0;
-        while (at < p->len && row_order(&p->rows[at]->row, keyed) < 0) {
-            at++;
-        }
-        e->profile = p;
-        rc = map_add(&l->rows, (struct str){ e->key, e->key_len }, e);
-        if (rc == 0) {
-            rc = array_insert(&p->rows, &p->len, &p->cap, at, e);
-            if (rc != 0) {
-                (void)map_remove(&l->rows, (struct str){ e->key, e->key_len });
-            }
-        }
-    }
-    if (rc != 0) {
-        if (p != NULL && p->len == 0) {
-            profile_drop(l, p);
-        } else if (j != NULL && j->len == 0) {
-            size_t at = job_place(l, str_of(j->name));
-            memmove(&l->jobs[at], &l->jobs[at + 1], (l->jobs_len - at - 1) * sizeof(void *));
-            l->jobs_len--;
-            (void)map_remove(&l->by_name, str_of(j->name));
-            mem_free(j->profiles);
-            mem_free(j);
-        }
-        route_learn_prune_node(l, e->node);
-        mem_free(e);
-        return rc;
-    }
+    e->profile = p;
+    INSIST(map_add(&l->rows, (struct str){ e->key, e->key_len }, e) == 0);
+    array_insert(&p->rows, &p->len, &p->cap, at, e);
     l->step_rows += route_is_step(str_of(keyed->job));
     e->node->rows++;
     *ret = e;

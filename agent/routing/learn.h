@@ -28,20 +28,20 @@ struct route_learn_config {
     uint64_t k0, k1; /* random keys for the hash tables */
 };
 
-int route_learn_new(const struct route_learn_config *cfg, struct route_learn **ret); /* -ENOMEM */
+struct route_learn *route_learn_new(const struct route_learn_config *cfg);
 struct route_learn *route_learn_free(struct route_learn *l); /* NULL is fine; returns NULL */
 
 /* Stores a profile row (one node's measurements of a job) from the shared table. The row is ignored
  * if the local version is newer, which happens for this node's own rows and for rows that
  * route_learn_heard() has added to. -EINVAL: the row is refused, and e says why. -ENOBUFS: this
- * node's own rows fill rows_max. -ENOMEM. */
+ * node's own rows fill rows_max. */
 int route_learn_put(struct route_learn *l, struct str key, struct str value, struct err *e);
 /* Removes a row that the shared table has dropped. */
 void route_learn_remove(struct route_learn *l, struct str key);
 size_t route_learn_rows(const struct route_learn *l);
 
 /* Adds an attempt that ended on this node to this node's row. *ret is that row; it is valid until
- * the next call. After -ENOBUFS or -ENOMEM the attempt is not counted. */
+ * the next call. After -ENOBUFS the attempt is not counted. */
 int route_learn_observe(struct route_learn *l, struct str job, uint32_t variant,
                         const struct route_observation *o, const struct route_row **ret);
 /* Returns the next of this node's rows that have changed since this function last returned them,
@@ -50,8 +50,8 @@ int route_learn_observe(struct route_learn *l, struct str job, uint32_t variant,
 const struct route_row *route_learn_take_unpublished(struct route_learn *l, bool only_news);
 /* Adds an attempt that this node owns and that ended on a peer. `at` gives the peer's name, class
  * and features. The peer's row may take minutes to arrive, so the attempt is added to the local
- * copy of that row at once, unless the copy includes it already. If memory runs out, the attempt
- * counts only when the peer's row arrives. */
+ * copy of that row at once, unless the copy includes it already. If the learner is full, the
+ * attempt counts only when the peer's row arrives. */
 void route_learn_heard(struct route_learn *l, struct str job, uint32_t variant,
                        const struct route_candidate *at, const struct route_observation *o);
 

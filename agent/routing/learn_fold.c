@@ -1,5 +1,4 @@
 /* Keeps folds among a learner's rows, and makes new folds from the rows of departed nodes. */
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -36,7 +35,7 @@ int route_learn_put_fold(struct route_learn *l, struct str key, struct str value
         return rc;
     }
     char *copy = mem_dup(value.p, value.n);
-    if ((rc = copy != NULL ? route_learn_entry(l, &f.sum, &entry) : -ENOMEM) != 0) {
+    if ((rc = route_learn_entry(l, &f.sum, &entry)) != 0) {
         mem_free(copy);
         return err_set(e, rc, "cannot store the measurements of departed nodes");
     }

@@ -154,14 +154,14 @@ struct route_learn {
 };
 
 /* -- learn.c -- */
-/* Finds a node, or adds it. Returns NULL if the name is too long or memory runs out. */
+/* Finds a node, or adds it. Returns NULL if the name is too long or there are too many nodes. */
 struct route_node *route_learn_add_node(struct route_learn *l, struct str name);
 /* Removes the node if it has no rows and no health. */
 void route_learn_prune_node(struct route_learn *l, struct route_node *node);
 struct route_profile *route_learn_find(const struct route_learn *l, struct str job,
                                        uint32_t variant);
 /* Finds the row with the same job, variant, class and origin as `keyed`, or creates an empty one.
- * -ENOBUFS, -ENOMEM. */
+ * -ENOBUFS. */
 int route_learn_entry(struct route_learn *l, const struct route_row *keyed,
                       struct route_entry **ret);
 /* Updates the profile's sums and marks its model as stale. Call it after the entry's row has
@@ -197,8 +197,8 @@ struct route_span {
     size_t class_of;                       /* pass 0; route_offsets_fit() numbers the classes */
 };
 /* Fills *out, and `decay` and `offset` of the spans' rows. The spans of newer variants come first.
- * Returns false if memory runs out. */
-bool route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t len,
+ */
+void route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t len,
                        struct route_offsets *out);
 void route_offsets_release(struct route_offsets *o);
 /* Keeps the time of a row that a fold is about to replace, if its node's kind is known. */

@@ -163,9 +163,7 @@ static bool fit(struct route_learn *l, struct str job, uint32_t variant, unsigne
         }
         runs += add_spans(all.v[i].profile, all.v[i].factor, i, spans, &spans_len);
     }
-    if (!route_offsets_fit(l, spans, spans_len, &ret->offsets)) {
-        return false;
-    }
+    route_offsets_fit(l, spans, spans_len, &ret->offsets);
     for (const struct route_span *s = spans; s < spans + spans_len; s++) {
         struct route_cell c = cell_of(s->rows, s->len, s->tick, ROUTE_CLASS_TIME);
         struct route_sums aged = { .n = 0 };

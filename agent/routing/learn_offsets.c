@@ -367,7 +367,7 @@ void route_offsets_release(struct route_offsets *o)
     *o = (struct route_offsets){ .cap = 0 };
 }
 
-bool route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t len,
+void route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t len,
                        struct route_offsets *out)
 {
     struct fitting f = { .out = out, .stamp = &l->stamp };
@@ -379,14 +379,10 @@ bool route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t l
             most++;
         }
     }
-    if (out->nodes == NULL || out->kinds == NULL || most > out->cap) {
+    if (most > out->cap) {
         route_offsets_release(out);
         out->nodes = mem_calloc(most, sizeof *out->nodes);
         out->kinds = mem_calloc(most, sizeof *out->kinds);
-        if (out->nodes == NULL || out->kinds == NULL) {
-            route_offsets_release(out);
-            return false;
-        }
         out->cap = most;
     }
     out->nodes_len = out->kinds_len = 0;
@@ -397,7 +393,6 @@ bool route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t l
             fit_class(&f, spans, i);
         }
     }
-    return true;
 }
 
 void route_offsets_keep_departed(const struct route_entry *e)

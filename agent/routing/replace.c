@@ -1,7 +1,6 @@
 /* Sums each runner's loss, and replaces it when that exceeds the cost of a boot (replace.h). */
 #include "agent/routing/replace.h"
 
-#include <errno.h>
 #include <math.h>
 #include <stdlib.h>
 
@@ -427,8 +426,8 @@ static void update_runners(struct step *s)
     r->stepped_us = s->now_us;
 }
 
-int route_replacer_step(struct route_replacer *r, const struct route_replace_args *args,
-                        struct route_scale_pool *pools, struct route_scale_machine *machines)
+void route_replacer_step(struct route_replacer *r, const struct route_replace_args *args,
+                         struct route_scale_pool *pools, struct route_scale_machine *machines)
 {
     const struct route_scale_args *scale = args->scale;
     REQUIRE(pools == scale->pools && machines == scale->machines);
@@ -450,10 +449,6 @@ int route_replacer_step(struct route_replacer *r, const struct route_replace_arg
                       .usage = usage,
                       .moves = moves };
 
-    if (usage == NULL || moves == NULL || runners == NULL) {
-        mem_free(runners);
-        return -ENOMEM;
-    }
     for (size_t k = 0; k < s.pools_len; k++) {
         pools[k].replacements = 0;
     }
@@ -461,5 +456,4 @@ int route_replacer_step(struct route_replacer *r, const struct route_replace_arg
     count_machines(&s);
     sum_moves(&s);
     update_runners(&s);
-    return 0;
 }

@@ -40,9 +40,8 @@ struct route_replace_args {
 };
 
 /* Call this before each route_scale_decide(), with the arrays that args->scale points to. Sets the
- * pools' `replacements`, and updates the machines' `is_replaced`. Returns 0, or -ENOMEM and changes
- * nothing. */
-int route_replacer_step(struct route_replacer *r, const struct route_replace_args *args,
-                        struct route_scale_pool *pools, struct route_scale_machine *machines);
+ * pools' `replacements`, and updates the machines' `is_replaced`. */
+void route_replacer_step(struct route_replacer *r, const struct route_replace_args *args,
+                         struct route_scale_pool *pools, struct route_scale_machine *machines);
 
 #endif

@@ -1,7 +1,6 @@
 /* Decides how many machines each pool wants (scale.h). README.md, "Scaling", has the rules. */
 #include "agent/routing/scale.h"
 
-#include <errno.h>
 #include <math.h>
 #include <stdckdint.h>
 #include <stdlib.h>
@@ -617,7 +616,7 @@ static void finish_verdict(const struct route_scale_pool *pool, const struct sup
     INSIST(v->to_order == 0 || v->machines + coming <= pool->maximum);
 }
 
-int route_scale_decide(const struct route_scale_args *args, const struct route_scale_result *ret)
+void route_scale_decide(const struct route_scale_args *args, const struct route_scale_result *ret)
 {
     REQUIRE(args->pools_len <= ROUTE_SCALE_POOLS_MAX);
     struct host AUTO_MEM *hosts = mem_calloc(args->machines_len + 1, sizeof(*hosts));
@@ -634,9 +633,6 @@ int route_scale_decide(const struct route_scale_args *args, const struct route_s
                       .horizon_us = get_max(1, args->horizon_us),
                       .hosts = hosts };
 
-    if (hosts == NULL || demands == NULL || options == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i < args->pools_len; i++) {
         ret->pools[i] = (struct route_scale_verdict){ 0 };
     }
@@ -656,5 +652,4 @@ int route_scale_decide(const struct route_scale_args *args, const struct route_s
     for (size_t i = 0; i < args->pools_len; i++) {
         finish_verdict(&args->pools[i], &p.supply[i], &ret->pools[i]);
     }
-    return 0;
 }

@@ -100,7 +100,7 @@ struct route_scale_result {
     bool *fits_nowhere; /* for each work: no machine and no pool could take its runs */
 };
 
-/* The result does not depend on the order of the machines or of the work. Returns 0 or -ENOMEM. */
-int route_scale_decide(const struct route_scale_args *args, const struct route_scale_result *ret);
+/* The result does not depend on the order of the machines or of the work. */
+void route_scale_decide(const struct route_scale_args *args, const struct route_scale_result *ret);
 
 #endif

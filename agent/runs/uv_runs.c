@@ -269,7 +269,7 @@ void runs_drain_node(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), v
 static int start_runs_subsystem(struct node *n, struct err *e)
 {
     enum { DOCS_MAX = 4096 };
-    struct runs *r = base_new(sizeof *r, "the runs");
+    struct runs *r = mem_zalloc(sizeof *r);
     uint64_t k0 = sys_random_u64();
     uint64_t k1 = sys_random_u64();
     const struct runs_core_config core = {
@@ -309,7 +309,9 @@ static int start_runs_subsystem(struct node *n, struct err *e)
     runs_deadlocks_init(n);
     runs_batches_init(n);
     rc = rc == 0 ? runs_limits_start(n) : rc;
-    rc = rc == 0 ? runs_core_new(&core, &r->core) : rc;
+    if (rc == 0) {
+        r->core = runs_core_new(&core);
+    }
     if (rc != 0) {
         return err_set(e, rc, "cannot create the queue of runs");
     }

@@ -23,8 +23,8 @@ struct runs_above {
      * outbox: the call-backs and `after` jobs that are still to be delivered. */
     void (*store_end)(struct node *n, struct scope *scope, const struct run *run,
                       job_store_run_fn *fn, void *arg);
-    /* Adds a call-back to a document. url and secret ("": unsigned) are untrusted input. Returns 0,
-     * -EINVAL (with an entry in `problems` and a message in e) or -ENOMEM. */
+    /* Adds a call-back to a document. url and secret ("": unsigned) are untrusted input. Returns 0
+     * or -EINVAL (with an entry in `problems` and a message in e). */
     int (*add_callback)(struct node *n, struct job *job, const char *url, const char *secret,
                         struct job_problems *problems, struct err *e);
     /* Does a job after `job` take the output, or with `files` the result files, as its payload? */
@@ -272,12 +272,11 @@ void runs_write_quotas_json(const struct node *n, const char *prefix, struct jso
 
 extern const struct node_part history_part;
 /* Writes the ended runs and busy slots of the whole cluster over time. step_ms 0 gives about a
- * hundred steps. Returns 0, -EINVAL (e names `since` or `step`) or -ENOMEM. */
+ * hundred steps. Returns 0 or -EINVAL (e names `since` or `step`). */
 int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
                        struct err *e);
-/* Gets the mean number of running attempts in the cluster's busiest hour of the last seven days.
- * -ENOMEM. */
-int runs_get_peak_hour_load(struct node *n, double *ret);
+/* Gets the mean number of running attempts in the cluster's busiest hour of the last seven days. */
+void runs_get_peak_hour_load(struct node *n, double *ret);
 
 /* ---- uv_overlap.c: for schedules with `overlap` ---- */
 

@@ -114,9 +114,7 @@ static void store_revised_run(struct writing *w, const struct job_effect *fx)
 {
     struct doc *doc = runs_get_cached_document(w->node, w->id);
 
-    if (doc == NULL) {
-        base_out_of_memory("a job document");
-    }
+    INSIST(doc != NULL);
     base_asked(job_store_revise_run(w->node->store, scope_of(w), fx->run, fx->former, doc->job,
                                     on_record_written, w));
     doc_unref(doc);
@@ -172,10 +170,10 @@ static void store_run(struct node *n, const struct job_effect *fx)
         base_asked(job_store_put_run(n->store, NULL, fx->run, fx->former, NULL, NULL));
         return;
     }
-    struct writing *w = base_open(&n->scope, sizeof *w, NULL);
+    struct writing *w = scope_open(&n->scope, sizeof *w, NULL);
     *w = (struct writing){ .node = n, .id = fx->run->id, .seq = fx->seq };
     if (is_final) {
-        w->run = base_alloc(scope_of(w), sizeof *w->run, NULL);
+        w->run = scope_alloc(scope_of(w), sizeof *w->run, NULL);
         *w->run = *fx->run;
     }
     if (must_hold_failure(n, fx->run)) {

@@ -180,7 +180,7 @@ struct sandbox_secret {
     uint16_t mode;
 };
 /* Appends n of them, file names all different, as sandbox_client_run() takes them; the caller wipes
- * out. -EINVAL (none, too many, a bad name), -E2BIG (over SANDBOX_SECRETS_BYTES), -ENOMEM. */
+ * out. -EINVAL (none, too many, a bad name), -E2BIG (over SANDBOX_SECRETS_BYTES). */
 enum { SANDBOX_SECRETS_HEAD = 4096, SANDBOX_SECRETS_FILE_MAX = 4096 + SANDBOX_SECRETS_BYTES };
 int sandbox_secrets_encode(const struct sandbox_secret *v, size_t n, struct buf *out,
                            struct err *e);
@@ -194,10 +194,10 @@ bool sandbox_spec_has_outfit(const struct sandbox_spec *s);
 bool sandbox_spec_makes_layer(const struct sandbox_spec *s); /* see NEEDS_FILES_LAYER */
 /* Ranges and lengths as above. -EINVAL with the sentence. */
 int sandbox_spec_check(const struct sandbox_spec *s, struct err *e);
-/* Appends the blob. -EINVAL (does not pass the check), -E2BIG (over SANDBOX_SPEC_MAX), -ENOMEM. */
+/* Appends the blob. -EINVAL (does not pass the check), -E2BIG (over SANDBOX_SPEC_MAX). */
 int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct err *e);
 /* Decodes and checks bytes from outside. The spec points into p, which must outlive it; its arrays
- * are released with sandbox_spec_release(). -EINVAL, -ENOMEM; *ret is untouched then. */
+ * are released with sandbox_spec_release(). -EINVAL; *ret is untouched then. */
 int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struct err *e);
 /* Only for specs that sandbox_spec_decode() made. */
 void sandbox_spec_release(struct sandbox_spec *s);
@@ -373,7 +373,7 @@ enum sandbox_part {
 
 /* A row is all of those files as one value (sandbox_row.c). */
 enum { SANDBOX_ROW_PARTS_MAX = 64 * 1024, SANDBOX_ROW_MAX = SANDBOX_ROW_PARTS_MAX + 64 };
-/* Appends a row. -EFBIG: the parts have more than SANDBOX_ROW_PARTS_MAX bytes. -ENOMEM. */
+/* Appends a row. -EFBIG: the parts have more than SANDBOX_ROW_PARTS_MAX bytes. */
 int sandbox_row_encode(const struct str parts[SANDBOX_PARTS], struct buf *out);
 /* The parts point into the row. -EBADMSG. */
 int sandbox_row_decode(struct str row, struct str ret[SANDBOX_PARTS]);
@@ -385,9 +385,9 @@ struct sandbox_output;
 /* runs_dirfd: data_dir/runs. -ENOENT: there is no such attempt here. */
 int sandbox_output_open(int runs_dirfd, struct ulid run, uint32_t attempt,
                         struct sandbox_output **ret, struct err *e);
-int sandbox_output_of_row(struct str row, struct sandbox_output **ret); /* -EBADMSG, -ENOMEM */
-/* Appends the row of an output that is complete, without waiting for a disk. -EFBIG, -ENOMEM,
- * -EAGAIN: the page cache lacks a part. */
+int sandbox_output_of_row(struct str row, struct sandbox_output **ret); /* -EBADMSG */
+/* Appends the row of an output that is complete, without waiting for a disk. -EFBIG, -EAGAIN: the
+ * page cache lacks a part. */
 int sandbox_output_to_row(const struct sandbox_output *o, struct buf *out);
 struct sandbox_output *sandbox_output_free(struct sandbox_output *o); /* NULL is fine */
 
@@ -463,7 +463,7 @@ struct sandbox_answer {
     uint32_t number; /* which of the worker's runs this was */
 };
 /* Fills in the result's counts of both streams, and appends the row of these pieces. log_bytes: as
- * in struct sandbox_limits. -EFBIG: the output needs files. -ENOMEM. */
+ * in struct sandbox_limits. -EFBIG: the output needs files. */
 int sandbox_row_of_pieces(struct str pieces, uint64_t log_bytes, struct sandbox_answer *a,
                           struct buf *out);
 /* Reads worker and number again; zero when there are none. */
@@ -504,7 +504,7 @@ int sandbox_door_take(int door);
 
 /* ---- the inventory: a node's disk, volumes, caches and devices, as JSON (data/README.md) ---- */
 
-/* Reads and parses its memory file. -EINVAL, -E2BIG, -ENOMEM. */
+/* Reads and parses its memory file. -EINVAL, -E2BIG. */
 int sandbox_inventory_read(int fd, struct json_doc **ret, struct err *e);
 /* The device "kind=name", by the first of its names; NULL: there is none. */
 const struct json *sandbox_inventory_device(const struct json_doc *inventory, struct str id);

@@ -47,18 +47,15 @@ void sandbox_egress_encode(const struct sandbox_egress *g, struct buf *out)
     }
 }
 
-int sandbox_egress_decode(struct cur *c, struct sandbox_egress *ret)
+void sandbox_egress_decode(struct cur *c, struct sandbox_egress *ret)
 {
     uint32_t flags = cur_le32(c);
     uint32_t n = cur_le32(c);
     if (!cur_ok(c) || flags > 1 || n > SANDBOX_EGRESS_MAX || cur_left(c) < n * 24u) {
         c->failed = true;
-        return 0;
+        return;
     }
     struct egress_net *nets = n != 0 ? mem_calloc(n, sizeof(*nets)) : NULL;
-    if (nets == NULL && n != 0) {
-        return -ENOMEM;
-    }
     for (uint32_t i = 0; i < n; i++) {
         nets[i].kind = cur_u8(c);
         nets[i].prefix = cur_u8(c);
@@ -69,7 +66,6 @@ int sandbox_egress_decode(struct cur *c, struct sandbox_egress *ret)
         cur_copy(c, nets[i].addr, sizeof(nets[i].addr));
     }
     *ret = (struct sandbox_egress){ .limited = flags == 1, .nets = nets, .nets_len = n };
-    return 0;
 }
 
 void sandbox_msg_nets_put(struct sandbox_msg *m, const struct egress_net *nets, size_t n)
@@ -91,9 +87,10 @@ int sandbox_msg_nets_get(const struct sandbox_msg *m, struct egress_net nets[SAN
     struct sandbox_egress g = { .limited = false };
     struct cur c;
     cur_init(&c, m->record, sizeof(m->record));
-    int rc = sandbox_egress_decode(&c, &g);
-    if (rc == 0 && (!cur_ok(&c) || !g.limited || g.nets_len < 1 || g.nets_len > SANDBOX_MSG_NETS ||
-                    sandbox_egress_check(&g, NULL) < 0 || memcmp(c.p, zero, cur_left(&c)) != 0)) {
+    sandbox_egress_decode(&c, &g);
+    int rc = 0;
+    if (!cur_ok(&c) || !g.limited || g.nets_len < 1 || g.nets_len > SANDBOX_MSG_NETS ||
+        sandbox_egress_check(&g, NULL) < 0 || memcmp(c.p, zero, cur_left(&c)) != 0) {
         rc = -EBADMSG;
     }
     for (size_t i = 0; i < g.nets_len && rc == 0; i++) {

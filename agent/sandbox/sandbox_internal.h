@@ -20,8 +20,8 @@ void sandbox_put_le(uint8_t *p, uint64_t v, size_t bytes);
 int sandbox_egress_check(const struct sandbox_egress *g, struct err *e);
 void sandbox_egress_encode(const struct sandbox_egress *g, struct buf *out);
 /* Checks only lengths; call sandbox_egress_check() afterwards. Malformed input sets c->failed. The
- * caller frees ret->nets with mem_free(). Returns 0 or -ENOMEM. */
-int sandbox_egress_decode(struct cur *c, struct sandbox_egress *ret);
+ * caller frees ret->nets with mem_free(). */
+void sandbox_egress_decode(struct cur *c, struct sandbox_egress *ret);
 
 /* ---- secrets ---- */
 

@@ -246,9 +246,7 @@ int sandbox_mask_add(struct sandbox_mask **mask, struct str file, struct str sec
         return 0;
     }
     if (*mask == NULL) {
-        if ((*mask = mem_zalloc(sizeof **mask)) == NULL) {
-            return -ENOMEM;
-        }
+        *mask = mem_zalloc(sizeof **mask);
         (*mask)->hashes = (*mask)->held = (*mask)->out = BUF_INIT(SIZE_MAX / 2);
     }
     struct sandbox_mask *m = *mask;

@@ -14,7 +14,7 @@ enum { SANDBOX_MASK_MIN = 8 }; /* a shorter text would be found by chance */
 struct sandbox_mask;
 
 /* Adds a secret, which the run has as this file. A NULL *mask is created if there is something to
- * find. Returns 0 or -ENOMEM. */
+ * find. */
 int sandbox_mask_add(struct sandbox_mask **mask, struct str file, struct str secret);
 /* The same for all secrets that sandbox_secrets_encode() has written. Also returns -EBADMSG. */
 int sandbox_mask_add_encoded(struct sandbox_mask **mask, struct str encoded);

@@ -63,7 +63,7 @@ int sandbox_secrets_encode(const struct sandbox_secret *v, size_t n, struct buf 
         buf_addstr(out, v[i].bytes);
     }
     return buf_error(&head) != 0 || buf_error(out) != 0
-               ? err_set(e, -ENOMEM, "cannot encode the run's secrets")
+               ? err_set(e, -ENOBUFS, "cannot encode the run's secrets")
                : 0;
 }
 

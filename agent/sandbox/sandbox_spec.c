@@ -388,9 +388,6 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
         buf_add_le64(out, s->limits.memory_reserve_bytes);
     }
     add_links_and_ports(out, s);
-    if (buf_error(out) == -ENOMEM) {
-        return err_set(e, -ENOMEM, "cannot encode the sandbox's spec (the run's settings)");
-    }
     if (buf_error(out) < 0 || out->len - before > SANDBOX_SPEC_MAX) {
         return err_say(e, -E2BIG, "arguments and environment take more than %d KiB",
                        SANDBOX_SPEC_MAX / 1024);
@@ -419,13 +416,10 @@ static void get_limits(struct cur *c, const struct limits_row *r, struct sandbox
     }
 }
 
-static int get_strings(struct cur *c, size_t n, const char *const **ret)
+static void get_strings(struct cur *c, size_t n, const char *const **ret)
 {
     /* One extra element, because execve() needs a terminating NULL. */
     const char **v = mem_calloc(n + 1, sizeof(*v));
-    if (v == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i < n; i++) {
         v[i] = get_text(c);
         if (v[i] == NULL) {
@@ -433,15 +427,11 @@ static int get_strings(struct cur *c, size_t n, const char *const **ret)
         }
     }
     *ret = v;
-    return 0;
 }
 
-static int get_layers(struct cur *c, struct sandbox_spec *s)
+static void get_layers(struct cur *c, struct sandbox_spec *s)
 {
     struct digest *layers = mem_calloc(s->layers_len, sizeof(*layers));
-    if (layers == NULL) {
-        return -ENOMEM;
-    }
     s->layers = layers;
     for (size_t i = 0; i < s->layers_len; i++) {
         uint32_t algo = cur_le32(c);
@@ -452,7 +442,6 @@ static int get_layers(struct cur *c, struct sandbox_spec *s)
         layers[i].algo = (enum digest_algo)algo;
         cur_copy(c, layers[i].b, digest_len(layers[i].algo));
     }
-    return 0;
 }
 
 void sandbox_spec_release(struct sandbox_spec *s)
@@ -482,24 +471,22 @@ static size_t get_length(struct cur *c, size_t max)
     return cur_ok(c) ? n : 0;
 }
 
-static int get_volumes(struct cur *c, struct sandbox_spec *s)
+static void get_volumes(struct cur *c, struct sandbox_spec *s)
 {
     s->volumes_len = get_length(c, SANDBOX_VOLUMES_MAX);
-    return get_strings(c, s->volumes_len, &s->volumes);
+    get_strings(c, s->volumes_len, &s->volumes);
 }
 
-static int get_links_and_ports(struct cur *c, uint32_t flags, struct sandbox_spec *s)
+static void get_links_and_ports(struct cur *c, uint32_t flags, struct sandbox_spec *s)
 {
-    int rc = 0;
     if ((flags & SPEC_LINKS) != 0) {
         s->secret_links_len = get_length(c, SANDBOX_SECRETS_MAX);
-        rc = get_strings(c, s->secret_links_len, &s->secret_links);
+        get_strings(c, s->secret_links_len, &s->secret_links);
     }
     s->ports_len = (flags & SPEC_PORTS) != 0 ? get_length(c, SANDBOX_PORTS_MAX) : 0;
     for (size_t i = 0; i < s->ports_len; i++) {
         s->ports[i] = (uint16_t)get_length(c, UINT16_MAX);
     }
-    return rc;
 }
 
 static void get_text_into(struct cur *c, char *dst, size_t cap)
@@ -507,7 +494,7 @@ static void get_text_into(struct cur *c, char *dst, size_t cap)
     c->failed = str_copy(dst, cap, str_of(get_text(c))) < 0 || c->failed;
 }
 
-static int get_data(struct cur *c, struct sandbox_spec *s)
+static void get_data(struct cur *c, struct sandbox_spec *s)
 {
     s->job = get_text(c);
     s->devices = get_text(c);
@@ -515,9 +502,6 @@ static int get_data(struct cur *c, struct sandbox_spec *s)
     const uint32_t n = cur_le32(c);
     c->failed = c->failed || n > NEEDS_MOUNTS_MAX;
     struct needs_mount *mounts = mem_calloc(cur_ok(c) ? n + 1 : 1, sizeof(*mounts));
-    if (mounts == NULL) {
-        return -ENOMEM;
-    }
     s->mounts = mounts;
     while (cur_ok(c) && s->mounts_len < n) {
         struct needs_mount *m = &mounts[s->mounts_len++];
@@ -531,31 +515,34 @@ static int get_data(struct cur *c, struct sandbox_spec *s)
         c->failed = c->failed || flags > 3;
     }
     c->failed = c->failed || !has_data(s);
-    return 0;
 }
 
-static int decode_body(struct cur *c, uint32_t flags, struct sandbox_spec *s)
+static void decode_body(struct cur *c, uint32_t flags, struct sandbox_spec *s)
 {
-    int rc = get_layers(c, s);
-    if (rc == 0) {
-        s->workdir = get_text(c);
-        s->user = get_text(c);
-        s->hostname = get_text(c);
-        rc = get_strings(c, s->argv_len, &s->argv);
+    get_layers(c, s);
+    s->workdir = get_text(c);
+    s->user = get_text(c);
+    s->hostname = get_text(c);
+    get_strings(c, s->argv_len, &s->argv);
+    get_strings(c, s->env_len, &s->env);
+    if (cur_ok(c)) {
+        sandbox_egress_decode(c, &s->egress);
     }
-    rc = rc == 0 ? get_strings(c, s->env_len, &s->env) : rc;
-    rc = rc == 0 && cur_ok(c) ? sandbox_egress_decode(c, &s->egress) : rc;
-    rc = rc == 0 && cur_ok(c) && (flags & SPEC_VOLUMES) != 0 ? get_volumes(c, s) : rc;
-    if (rc == 0 && (flags & SPEC_NEWER_LIMITS) != 0) {
+    if (cur_ok(c) && (flags & SPEC_VOLUMES) != 0) {
+        get_volumes(c, s);
+    }
+    if ((flags & SPEC_NEWER_LIMITS) != 0) {
         get_limits(c, newer_limits(), &s->limits);
         c->failed = c->failed || !has_newer(&s->limits);
     }
-    rc = rc == 0 && (flags & SPEC_DATA) != 0 ? get_data(c, s) : rc;
+    if ((flags & SPEC_DATA) != 0) {
+        get_data(c, s);
+    }
     if ((flags & SPEC_GROWS) != 0) {
         s->limits.memory_learned = 1;
         s->limits.memory_reserve_bytes = cur_le64(c);
     }
-    return rc == 0 ? get_links_and_ports(c, flags, s) : rc;
+    get_links_and_ports(c, flags, s);
 }
 
 int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struct err *e)
@@ -586,10 +573,9 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
         return err_say(e, -EINVAL, "internal error: the sandbox's spec is broken");
     }
     s.door = (enum sandbox_door)(flags % SPEC_GROWS / SPEC_DOOR);
-    int rc = decode_body(&c, flags, &s);
-    if (rc < 0) {
-        err_set(e, rc, "cannot decode the sandbox's spec (the run's settings)");
-    } else if (!cur_done(&c)) {
+    decode_body(&c, flags, &s);
+    int rc = 0;
+    if (!cur_done(&c)) {
         rc = err_say(e, -EINVAL, "internal error: the sandbox's spec is broken");
     } else {
         rc = sandbox_spec_check(&s, e);

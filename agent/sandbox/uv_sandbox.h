@@ -104,17 +104,16 @@ struct sandbox_client_events {
 
 struct sandbox_client;
 
-/* fd: SANDBOX_AGENT_FD as a rule; taken over. events and arg outlive the client. -ENOMEM, -Exxx. */
+/* fd: SANDBOX_AGENT_FD as a rule; taken over. events and arg outlive the client. -Exxx. */
 int sandbox_client_start(struct loop *l, int fd, const struct sandbox_client_events *events,
                          void *arg, struct sandbox_client **ret, struct err *e);
 /* on_closed fires from the loop; the client is gone then. No event comes after this call. */
 void sandbox_client_close(struct sandbox_client *c, void (*on_closed)(void *arg), void *arg);
 
-/* secrets: what sandbox_secrets_encode() made, for a spec with secrets; else empty.
- * payload: of up to 32 KiB, for a spec with a payload; NULL: that is a file in spool/.
- * lease: the sandbox has it from its first instant on.
- * 0: asked, an event will come (`lost`, if the launcher is gone). -EINVAL (the spec), -ENOBUFS (too
- * many requests wait), -ENOMEM. */
+/* secrets: what sandbox_secrets_encode() made, for a spec with secrets; else empty. payload: of up
+ * to 32 KiB, for a spec with a payload; NULL: that is a file in spool/. lease: the sandbox has it
+ * from its first instant on. 0: asked, an event will come (`lost`, if the launcher is gone).
+ * -EINVAL (the spec), -ENOBUFS (too many requests wait). */
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
                        struct str secrets, const struct body *payload, struct sandbox_lease lease,
                        struct err *e);

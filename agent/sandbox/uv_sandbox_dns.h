@@ -26,15 +26,15 @@ enum { SANDBOX_DNS_IDLE_MS = 5000, SANDBOX_DNS_RUN_CONNS = 8, SANDBOX_DNS_CONNS 
 struct sandbox_dns;
 
 /* `resolvers` is a comma-separated list of IP addresses; "" means those of /etc/resolv.conf,
- * following its changes. `client` and `resolvers` must outlive the proxy. Returns 0 or -ENOMEM. */
-int sandbox_dns_start(struct loop *l, struct sandbox_client *client, const char *resolvers,
-                      struct sandbox_dns **ret, struct err *e);
+ * following its changes. `client` and `resolvers` must outlive the proxy. */
+struct sandbox_dns *sandbox_dns_start(struct loop *l, struct sandbox_client *client,
+                                      const char *resolvers);
 /* Closes the proxy. on_closed is called from the loop, after the proxy has been freed. */
 void sandbox_dns_close(struct sandbox_dns *d, void (*on_closed)(void *arg), void *arg);
 
 /* Serves the DNS queries that a run sends to the UDP socket fd, until sandbox_dns_end(). Takes
  * ownership of fd. `rules` is the run's egress list, of which the entries of kind EGRESS_NAME are
- * copied. On -ENOMEM or another -Exxx, the run's queries get no answers. */
+ * copied. On another -Exxx, the run's queries get no answers. */
 int sandbox_dns_serve(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int fd,
                       const struct egress_rule *rules, size_t n);
 /* Also serves the run over TCP. Takes ownership of fd, a bound socket; does nothing if fd is -1. */

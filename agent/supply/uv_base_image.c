@@ -71,7 +71,7 @@ static void platforms_find(struct node *n, struct image_base_request *r)
     image_platform_host(&host);
     platform_add(r, str_of(host.architecture), n->facts.microarch_level);
     while (table_next(table_core(n->table), &walk, &row)) {
-        AUTO_MEM struct row_capability *is = base_new(sizeof *is, "a node's capabilities");
+        AUTO_MEM struct row_capability *is = mem_zalloc(sizeof *is);
         struct facts_class class;
         if (row.key.n == 0 && row_capability_parse(row.value, is, NULL) == 0) {
             facts_read_machine_class(is->facts, is->facts_len, &class);
@@ -154,8 +154,7 @@ static void on_read(void *arg, int status, struct str text, const struct digest 
 
 static void read_base(struct base_image *x)
 {
-    base_asked(
-        image_store_base(x->query->node->images, scope_of(x->query), &x->request, on_read, x));
+    image_store_base(x->query->node->images, scope_of(x->query), &x->request, on_read, x);
 }
 
 /* ---- from the name to the digest ---- */
@@ -193,8 +192,8 @@ static void on_resolved(void *arg, int status, struct image_resolved *image, con
 static void resolve_name(struct base_image *x)
 {
     if (!x->no_upstream) {
-        base_asked((x->stores_nothing ? supply_lookup : supply_resolve)(
-            x->query->node, scope_of(x->query), &x->ref, on_resolved, x));
+        (x->stores_nothing ? supply_lookup : supply_resolve)(x->query->node, scope_of(x->query),
+                                                             &x->ref, on_resolved, x);
     } else if (is_elsewhere(x)) {
         read_base(x);
     } else {
@@ -223,7 +222,7 @@ void supply_base_image(struct node *n, const struct supply_base_args *args, answ
                        void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct base_image *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct base_image *x = scope_alloc(scope_of(q), sizeof *x, NULL);
     struct err e = { .code = 0 };
 
     *x = (struct base_image){ .query = q,

@@ -116,7 +116,7 @@ void supply_code_tags_prune(struct node *n, const char *job, const struct image_
 
     image_code_tag_prefix(job, image->repository, stem.tag);
     if (image->digest.algo == DIGEST_NONE && str_starts(str_of(image->tag), stem.tag)) {
-        struct pruning *p = base_open(&n->scope, sizeof *p, NULL);
+        struct pruning *p = scope_open(&n->scope, sizeof *p, NULL);
         p->node = n;
         (void)image_ref_format(&stem, p->stem);
         base_asked(
@@ -274,7 +274,7 @@ void supply_code_tags_tick(struct node *n)
     n->supply->code_sweep_ms = now_ms + (up_ms < SWEEP_MAX_MS ? up_ms : SWEEP_MAX_MS);
     collect_orphans(n, &found);
     if (found.len != 0) {
-        struct sweep *x = base_open(&n->scope, sizeof *x, release_sweep);
+        struct sweep *x = scope_open(&n->scope, sizeof *x, release_sweep);
         x->node = n;
         buf_init(&x->gone, SIZE_MAX / 2);
         base_asked(job_store_list_gone_jobs(n->store, scope_of(x), on_gone_jobs, x));

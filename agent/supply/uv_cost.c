@@ -24,7 +24,7 @@ static uint64_t published_bytes(const struct node *n, const struct digest *d)
     struct row_tag *t = mem_alloc(sizeof(*t));
     uint64_t bytes = 0;
 
-    while (t != NULL && bytes == 0 && table_next(table_core(n->table), &walk, &row)) {
+    while (bytes == 0 && table_next(table_core(n->table), &walk, &row)) {
         if (row.key.n != 0 && row_parse_image_tag(row.value, t, NULL) == 0 &&
             digest_eq(&t->digest, d)) {
             bytes = t->bytes;

@@ -30,7 +30,7 @@ static const uint64_t disk_counted_max = UINT64_C(32) << 30; /* a larger disk ne
 
 struct supply_evict *supply_evict_new(struct node *n)
 {
-    return base_alloc(&n->scope, sizeof(struct supply_evict), NULL);
+    return scope_alloc(&n->scope, sizeof(struct supply_evict), NULL);
 }
 
 void supply_set_awaited_fn(struct node *n, supply_awaited_fn *fn)
@@ -133,9 +133,8 @@ static void evict_image(struct node *n, struct supply_spare *s)
     supply_kept_deleted(n, &s->ref);
     /* If the image stays, because a fetch has pinned it, the others come first. */
     s->used_ms = n->supply->evicted_ms = loop_now_ms(n->loop);
-    if (image_store_delete(n->images, &n->scope, &s->ref, on_evicted, n) == 0) {
-        x->next_ms = UINT64_MAX;
-    }
+    image_store_delete(n->images, &n->scope, &s->ref, on_evicted, n);
+    x->next_ms = UINT64_MAX;
 }
 
 void supply_evict_tick(struct node *n)

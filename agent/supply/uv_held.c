@@ -54,14 +54,12 @@ static void take_text(struct supply_held *h, struct str text)
     map_release(&h->images);
     map_init(&h->images, SIZE_MAX, sys_random_u64(), sys_random_u64());
     mem_free(h->text);
-    h->text = base_new(text.n + 1, "the list of images");
+    h->text = mem_zalloc(text.n + 1);
     (void)str_copy(h->text, text.n + 1, text);
     for (struct str rest = str_of(h->text); str_split(&rest, '\n', &line) && line.n != 0;) {
         char *begin = h->text + (line.p - h->text);
         const size_t name_len = strcspn(begin, " \n");
-        if (map_add(&h->images, (struct str){ begin, name_len }, begin + name_len) != 0) {
-            base_out_of_memory("the list of images");
-        }
+        INSIST(map_add(&h->images, (struct str){ begin, name_len }, begin + name_len) == 0);
     }
 }
 
@@ -104,7 +102,8 @@ void supply_held_read(struct node *n, void (*done)(struct node *n))
     if (!h->reading && loop_now_ms(n->loop) >= h->again_ms) {
         h->done = done;
         h->reading_stamp = store_stamp(n);
-        h->reading = image_store_holds(n->images, &n->scope, on_holds, n) == 0;
+        image_store_holds(n->images, &n->scope, on_holds, n);
+        h->reading = true;
     }
 }
 
@@ -177,9 +176,7 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len)
                      "will appear to lack replicas");
         }
         row_write_ready_images(&value, hashes + first, at - first, row_max);
-        if (buf_error(&value) != 0) {
-            base_out_of_memory("the list of images");
-        }
+        INSIST(buf_error(&value) == 0);
         cluster_publish_node_row(n, TABLE_HELD, row_key(key, row), buf_str(&value));
     }
 }
@@ -206,7 +203,7 @@ static void held_release(void *p)
 
 int supply_held_start(struct node *n)
 {
-    n->supply->held = base_alloc(&n->scope, sizeof(struct supply_held), held_release);
+    n->supply->held = scope_alloc(&n->scope, sizeof(struct supply_held), held_release);
     map_init(&n->supply->held->images, SIZE_MAX, 0, 0);
     return table_watch(n->table, &n->scope, TABLE_HELD, row_came, n);
 }

@@ -34,11 +34,7 @@ static void on_list(void *arg, int status, struct str text, const struct err *e)
 void supply_list(struct node *n, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    int rc = image_store_list(n->images, scope_of(q), on_list, q);
-
-    if (rc != 0) {
-        base_out_of_memory("a list of images");
-    }
+    image_store_list(n->images, scope_of(q), on_list, q);
 }
 
 static void on_fetched(void *arg, int rc, const struct image_fetched *got, const char *why)
@@ -158,11 +154,9 @@ void supply_delete(struct node *n, struct str repository, struct str reference, 
     }
     unpin_idle(n);
     supply_kept_deleted(n, &ref);
-    struct deleting *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct deleting *x = scope_alloc(scope_of(q), sizeof *x, NULL);
     *x = (struct deleting){ .query = q, .ref = ref };
-    if (image_store_delete(n->images, scope_of(q), &ref, on_deleted, x) != 0) {
-        base_out_of_memory("a deletion");
-    }
+    image_store_delete(n->images, scope_of(q), &ref, on_deleted, x);
 }
 
 void supply_prune(struct node *n, answer_text_fn *fn, void *arg)
@@ -170,7 +164,5 @@ void supply_prune(struct node *n, answer_text_fn *fn, void *arg)
     struct query *q = query_new(n, fn, arg);
 
     unpin_idle(n);
-    if (image_store_prune(n->images, scope_of(q), on_pruned, q) != 0) {
-        base_out_of_memory("a clean-up");
-    }
+    image_store_prune(n->images, scope_of(q), on_pruned, q);
 }

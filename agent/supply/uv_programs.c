@@ -77,9 +77,6 @@ static void put(struct node *n, const struct digest *d, const struct image_progr
             forget(n, LIST_ITEM(n->supply->programs->known.next, struct entry, link));
         }
         p = mem_zalloc(sizeof(*p));
-        if (p == NULL) {
-            return; /* out of memory: the scan result is not cached */
-        }
         p->digest = key;
         list_push_back(&n->supply->programs->known, &p->link);
         if (map_add(&n->supply->programs->digests, digest_key(&p->digest), p) != 0) {
@@ -115,7 +112,7 @@ static void note_came(void *arg, const char *name, struct str text)
 
 int supply_programs_start(struct node *n, struct err *e)
 {
-    struct supply_programs *v = base_new(sizeof *v, "what programs need");
+    struct supply_programs *v = mem_zalloc(sizeof *v);
 
     n->supply->programs = v;
     list_init(&v->known);
@@ -149,7 +146,7 @@ static bool table_has(const struct node *n, const struct digest *d, struct image
     bool found = false;
 
     *ret_pending = false;
-    while (t != NULL && !found && table_next(table_core(n->table), &walk, &row)) {
+    while (!found && table_next(table_core(n->table), &walk, &row)) {
         if (row.key.n == 0 || base_is_self(n, row.owner) ||
             row_parse_image_tag(row.value, t, NULL) != 0 || !digest_eq(&t->digest, d)) {
             continue;
@@ -331,8 +328,8 @@ void supply_programs_want(struct node *n, const struct digest *d)
         return; /* only one scan at a time; callers ask again later */
     }
     n->supply->programs->scanning = *d;
-    n->supply->programs->busy =
-        image_store_resolve(n->images, &n->scope, &ref, on_scan_resolved, n) == 0;
+    image_store_resolve(n->images, &n->scope, &ref, on_scan_resolved, n);
+    n->supply->programs->busy = true;
 }
 
 /* ---- reading the layers' indexes, which list their files ---- */
@@ -348,7 +345,6 @@ struct reading {
     size_t n;
     struct image_config config; /* a copy of the parts that decide which program is started */
     uint64_t k0, k1;
-    int rc;
     struct image_programs facts;
 };
 
@@ -396,24 +392,18 @@ static void read_work(void *job)
     char hex[DIGEST_TEXT_CAP];
     struct json_w json;
 
-    r->rc = texts != NULL && views != NULL ? 0 : -ENOMEM;
-    for (size_t i = 0; r->rc == 0 && i < r->n; i++) {
+    for (size_t i = 0; i < r->n; i++) {
         buf_init(&texts[i], IMAGE_INDEX_MAX + 64 * 1024);
         if (index_read(r->fds[i], &texts[i]) == 0) {
             views[i] = buf_str(&texts[i]);
         }
     }
-    if (r->rc == 0) {
-        r->rc = image_programs_find(views, r->n, &r->config, r->k0, r->k1, &r->facts);
-    }
-    for (size_t i = 0; texts != NULL && i < r->n; i++) {
+    image_programs_find(views, r->n, &r->config, r->k0, r->k1, &r->facts);
+    for (size_t i = 0; i < r->n; i++) {
         buf_release(&texts[i]);
     }
     mem_free(texts);
     mem_free(views);
-    if (r->rc != 0) {
-        return;
-    }
     if (r->is_index) {
         r->facts.arch[0] = '\0'; /* an index has an arch for each platform */
         r->facts.platforms = r->platforms;
@@ -434,11 +424,7 @@ static void read_done(void *arg)
     struct node *n = scan->node;
     struct supply_image *img = supply_find(n, &r->digest);
 
-    if (r->rc == 0) {
-        put_found(n, &r->digest, &r->facts, true);
-    } else {
-        scan_failed(n, &r->digest);
-    }
+    put_found(n, &r->digest, &r->facts, true);
     if (img != NULL && img->state == SUPPLY_READING) {
         supply_ready(n, img);
     }
@@ -468,8 +454,8 @@ static int config_copy(const struct image_config *from, struct image_config *to)
     struct image_strv *argv = from->entrypoint.n != 0 ? &to->entrypoint : &to->cmd;
 
     to->workdir = mem_strdup(from->workdir);
-    if (to->workdir == NULL || image_env(from, &none, &to->env, NULL) != 0) {
-        return -ENOMEM;
+    if (image_env(from, &none, &to->env, NULL) != 0) {
+        return -E2BIG;
     }
     return from->entrypoint.n + from->cmd.n == 0 ? 0 : image_argv(from, NULL, NULL, argv, NULL);
 }
@@ -492,10 +478,10 @@ void supply_programs_read(struct node *n, struct supply_image *img)
         looked_at(n, img);
         return;
     }
-    struct scan *scan = base_open(&n->scope, sizeof *scan, NULL);
-    struct reading *r = base_alloc(scope_of(scan), sizeof *r, reading_release);
+    struct scan *scan = scope_open(&n->scope, sizeof *scan, NULL);
+    struct reading *r = scope_alloc(scope_of(scan), sizeof *r, reading_release);
     *scan = (struct scan){ n, r };
-    r->fds = base_new((image->layers_len + 1) * sizeof *r->fds, "an image's programs");
+    r->fds = mem_zalloc((image->layers_len + 1) * sizeof *r->fds);
     r->dir = n->dirs.programs;
     r->digest = image->digest;
     r->is_index = !digest_eq(&image->digest, &image->manifest_digest);

@@ -72,7 +72,7 @@ static int tags_find(const struct json *images, struct map *here, struct supply_
 {
     struct supply_tag *tags = mem_calloc(images->count + 1, sizeof(*tags));
     size_t len = 0;
-    int rc = tags != NULL ? 0 : -ENOMEM;
+    int rc = 0;
 
     *ret_tags = tags;
     for (const struct json *i = images->child; i != NULL && rc == 0; i = i->next) {
@@ -175,13 +175,13 @@ static void unread_drop_all(struct supply_published *reported)
     }
 }
 
-/* Remembers a tag whose row still lacks the scan result of the image's programs. If memory runs
- * out, the tag waits for the next full pass over the store's tags. */
+/* Remembers a tag whose row still lacks the scan result of the image's programs, unless it is
+ * remembered already. */
 static void unread_add(struct supply_published *reported, const struct published_tag *tag)
 {
     struct published_tag *x = mem_dup(tag, sizeof *tag);
 
-    if (x == NULL || map_add(&reported->unread_keys, str_of(x->tag.key), x) != 0) {
+    if (map_add(&reported->unread_keys, str_of(x->tag.key), x) != 0) {
         mem_free(x);
         return;
     }
@@ -286,7 +286,8 @@ static void publish_images(struct node *n)
         const uint64_t rows = table_count(table_core(n->table), TABLE_TAG);
         reported->again_ms = now + AGAIN_MS + (st.images > rows ? st.images : rows) * AGAIN_TAG_MS;
     }
-    reported->listing = image_store_tags(n->images, &n->scope, all, on_images, n) == 0;
+    image_store_tags(n->images, &n->scope, all, on_images, n);
+    reported->listing = true;
 }
 
 uint64_t supply_stamp(const struct node *n)
@@ -296,7 +297,7 @@ uint64_t supply_stamp(const struct node *n)
 
 struct supply_published *supply_published_new(void)
 {
-    struct supply_published *reported = base_new(sizeof *reported, "what is told of images");
+    struct supply_published *reported = mem_zalloc(sizeof *reported);
 
     list_init(&reported->unread);
     map_init(&reported->unread_keys, SIZE_MAX, sys_random_u64(), sys_random_u64());

@@ -122,14 +122,13 @@ static size_t list_holders(void *node, const char *repository, const struct dige
     return sample_members(node, is_held_or_ready, "", repository, d, ret);
 }
 
-int supply_pull_start(struct node *n, struct err *e)
+void supply_pull_start(struct node *n)
 {
     const struct image_fetcher_options opt = { .list_holders = list_holders,
                                                .holders_arg = n,
                                                .on_no_room = { supply_room_judge_blob, n } };
 
-    return image_fetcher_new(n->loop, n->images, peer_get_stream_client(n), &opt,
-                             &n->supply->fetcher, e);
+    n->supply->fetcher = image_fetcher_new(n->loop, n->images, peer_get_stream_client(n), &opt);
 }
 
 bool supply_is_any_node_missing(const struct node *n)
@@ -285,12 +284,14 @@ static void on_used(void *arg, int status, struct image_resolved *image, const s
 void supply_keep_for(struct node *n, const struct run *run)
 {
     const struct image_ref by_digest = { .digest = run->image_digest };
-    struct keeping *k = base_open(&n->scope, sizeof *k, NULL);
+    struct keeping *k = scope_open(&n->scope, sizeof *k, NULL);
     int rc = image_ref_parse(str_of(run->image), &k->ref, NULL);
 
     k->node = n;
     k->ref.digest = run->image_digest;
-    if (rc != 0 || image_store_resolve(n->images, scope_of(k), &by_digest, on_used, k) != 0) {
+    if (rc != 0) {
         (void)scope_end(scope_of(k));
+        return;
     }
+    image_store_resolve(n->images, scope_of(k), &by_digest, on_used, k);
 }

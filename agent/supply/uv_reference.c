@@ -78,13 +78,13 @@ static void trim(struct node *n)
 
 struct supply_image *supply_add(struct node *n, struct image_resolved *resolved)
 {
-    struct supply_image *img = base_new(sizeof *img, "an image");
+    struct supply_image *img = mem_zalloc(sizeof *img);
     size_t layers = resolved->layers_len == 0 ? 1 : resolved->layers_len;
 
     img->resolved = resolved;
-    img->layers = base_new(layers * sizeof *img->layers, "an image");
-    img->done = base_new(layers * sizeof *img->done, "an image");
-    img->index = base_new(layers * sizeof *img->index, "an image");
+    img->layers = mem_zalloc(layers * sizeof *img->layers);
+    img->done = mem_zalloc(layers * sizeof *img->done);
+    img->index = mem_zalloc(layers * sizeof *img->index);
     for (size_t i = 0; i < resolved->layers_len; i++) {
         img->layers[i] = resolved->layers[i].diff_id;
         img->index[i] = -1;
@@ -308,8 +308,8 @@ static int use(struct supply_reference *w, struct supply_image *img)
 {
     struct node *n = w->node;
 
-    if (!img->pinned && image_store_pin(n->images, &img->resolved->digest) != 0) {
-        base_out_of_memory("an image");
+    if (!img->pinned) {
+        INSIST(image_store_pin(n->images, &img->resolved->digest) == 0);
     }
     img->pinned = true;
     let_image_go(w);
@@ -440,17 +440,16 @@ static void resolve(struct supply_reference *w)
     ref.digest = w->digest;
     ref.tag[0] = '\0';
     if (w->scope == NULL) {
-        w->scope = base_scope(&w->node->scope);
+        w->scope = scope_new(&w->node->scope);
         scope_hook_add(w->scope, &w->ended, scope_gone, w);
     }
     if (w->is_new) {
         w->is_pull_deferred = w->first[0] != '\0' && supply_has_upstream(w->node, ref.repository);
     }
-    const int rc = w->is_pull_deferred
-                       ? supply_lookup(w->node, w->scope, &ref, on_resolved, w)
-                       : supply_resolve_for_attempt(w->node, w->scope, &ref, on_resolved, w);
-    if (rc != 0) {
-        say(w, -EAGAIN, "the image store is busy");
+    if (w->is_pull_deferred) {
+        supply_lookup(w->node, w->scope, &ref, on_resolved, w);
+    } else {
+        supply_resolve_for_attempt(w->node, w->scope, &ref, on_resolved, w);
     }
 }
 
@@ -458,7 +457,7 @@ struct supply_reference *supply_reference_new(struct node *n, const struct run *
                                               const char *first, supply_reference_fn *fn, void *arg,
                                               bool *ret_ready)
 {
-    struct supply_reference *w = base_new(sizeof *w, "an image");
+    struct supply_reference *w = mem_zalloc(sizeof *w);
     struct supply_image *img = supply_find(n, &run->image_digest);
 
     *w = (struct supply_reference){ .node = n,

@@ -256,13 +256,11 @@ int supply_refresh_start(struct node *n, const struct image_ref *ref, struct err
                        SUPPLY_REFRESHES_MAX);
     }
     if (r == NULL) {
-        r = base_open(&n->scope, sizeof *r, NULL);
+        r = scope_open(&n->scope, sizeof *r, NULL);
         *r = (struct refresh){ .node = n, .ref = *ref, .step = PAUSED, .since_us = sys_wall_us() };
         memcpy(r->key, key, sizeof r->key);
         list_push_back(&n->supply->refreshes, &r->link);
-        if (map_add(&n->supply->refreshes_by_key, str_of(r->key), r) != 0) {
-            base_out_of_memory("the refresh of a tag");
-        }
+        INSIST(map_add(&n->supply->refreshes_by_key, str_of(r->key), r) == 0);
     }
     r->wanted_ms = loop_now_ms(n->loop);
     r->failures = 0;

@@ -66,12 +66,10 @@ void supply_repair_want(struct node *n, const struct supply_repair_wish *wish)
     struct wanted *x = wanted_find(r, wish->hash);
 
     if (x == NULL) {
-        x = base_new(sizeof *x, "a replica of an image");
+        x = mem_zalloc(sizeof *x);
         x->wish.hash = wish->hash;
-        if (map_add(&r->by_hash, (struct str){ (const char *)&x->wish.hash, sizeof x->wish.hash },
-                    x) != 0) {
-            base_out_of_memory("a replica of an image");
-        }
+        INSIST(map_add(&r->by_hash,
+                       (struct str){ (const char *)&x->wish.hash, sizeof x->wish.hash }, x) == 0);
         list_init(&x->link);
         list_push_back(&r->wanted, &x->link);
     }
@@ -139,7 +137,7 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
                  (unsigned long long)got->bytes);
         supply_fetched(n, &r->fetching.ref);
         if (r->fetching.is_named) {
-            (void)image_store_resolve(n->images, &n->scope, &by_digest, on_resolved, n);
+            image_store_resolve(n->images, &n->scope, &by_digest, on_resolved, n);
         }
     }
     if (x != NULL && rc == 0) {
@@ -235,7 +233,7 @@ static void repair_release(void *p)
 
 struct supply_repair *supply_repair_new(struct node *n)
 {
-    struct supply_repair *r = base_alloc(&n->scope, sizeof *r, repair_release);
+    struct supply_repair *r = scope_alloc(&n->scope, sizeof *r, repair_release);
 
     list_init(&r->wanted);
     map_init(&r->by_hash, SIZE_MAX, sys_random_u64(), sys_random_u64());

@@ -84,10 +84,7 @@ static void item_add(struct walk *w, const struct image_ref *ref, struct item *i
 
     if (x == NULL) {
         x = mem_dup(&wanted, sizeof wanted);
-        if (x == NULL ||
-            map_add(&w->by_id, (struct str){ (const char *)&x->id, sizeof x->id }, x) != 0) {
-            base_out_of_memory("the replicas of images");
-        }
+        INSIST(map_add(&w->by_id, (struct str){ (const char *)&x->id, sizeof x->id }, x) == 0);
         x->index = index != NULL ? index : x;
         list_init(&x->link);
         list_push_back(&w->items, &x->link);
@@ -307,7 +304,7 @@ static void replace_spares(struct node *n, struct supply_spare *spares, size_t l
 /* The digests decide, because a platform of a spare index may be an image that a job names. */
 static void list_spares(struct walk *w, struct digest *kept, size_t kept_len, size_t held_len)
 {
-    struct supply_spare *spares = base_new((held_len + 1) * sizeof *spares, "the spare images");
+    struct supply_spare *spares = mem_zalloc((held_len + 1) * sizeof *spares);
     size_t len = 0;
 
     qsort(kept, kept_len, sizeof *kept, order_digests);
@@ -330,8 +327,8 @@ static void list_spares(struct walk *w, struct digest *kept, size_t kept_len, si
 static void visit_all(struct walk *w)
 {
     struct node *n = w->node;
-    AUTO_MEM uint64_t *held = base_new((w->by_id.len + 1) * sizeof *held, "replicas of images");
-    AUTO_MEM struct digest *kept = base_new((w->by_id.len + 1) * sizeof *kept, "replicas");
+    AUTO_MEM uint64_t *held = mem_zalloc((w->by_id.len + 1) * sizeof *held);
+    AUTO_MEM struct digest *kept = mem_zalloc((w->by_id.len + 1) * sizeof *kept);
     size_t held_len = 0;
     size_t kept_len = 0;
 
@@ -345,9 +342,7 @@ static void visit_all(struct walk *w)
             kept[kept_len++] = x->ref.digest;
         }
     }
-    if (image_store_protect(n->images, kept, kept_len) != 0) {
-        base_out_of_memory("the replicas of images");
-    }
+    image_store_protect(n->images, kept, kept_len);
     list_spares(w, kept, kept_len, held_len);
     supply_held_publish(n, held, held_len);
     supply_repair_end(n);
@@ -356,7 +351,7 @@ static void visit_all(struct walk *w)
 static void note_tagged(struct supply_replicas *r, const struct walk *w)
 {
     mem_free(r->tagged);
-    r->tagged = base_new((w->by_id.len + 1) * sizeof *r->tagged, "replicas of images");
+    r->tagged = mem_zalloc((w->by_id.len + 1) * sizeof *r->tagged);
     r->tagged_len = 0;
     LIST_EACH (pos, &w->items) {
         const struct item *x = LIST_ITEM(pos, struct item, link);
@@ -450,5 +445,5 @@ static void replicas_release(void *p)
 
 struct supply_replicas *supply_replicas_new(struct node *n)
 {
-    return base_alloc(&n->scope, sizeof(struct supply_replicas), replicas_release);
+    return scope_alloc(&n->scope, sizeof(struct supply_replicas), replicas_release);
 }

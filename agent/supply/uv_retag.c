@@ -50,7 +50,7 @@ void supply_retags_tick(struct node *n)
         return;
     }
     const size_t cap = r->by_key.len < BATCH ? r->by_key.len : BATCH;
-    AUTO_MEM struct image_tag_change *batch = base_new(cap * sizeof *batch, "changes of tags");
+    AUTO_MEM struct image_tag_change *batch = mem_zalloc(cap * sizeof *batch);
     LIST_EACH_SAFE (pos, &r->waiting) {
         struct waiting *w = LIST_ITEM(pos, struct waiting, link);
         struct tag_state latest;
@@ -64,7 +64,10 @@ void supply_retags_tick(struct node *n)
         }
         waiting_free(r, w);
     }
-    r->busy = len != 0 && image_store_retag(n->images, &n->scope, batch, len, on_retagged, n) == 0;
+    r->busy = len != 0;
+    if (r->busy) {
+        image_store_retag(n->images, &n->scope, batch, len, on_retagged, n);
+    }
 }
 
 void supply_retag(struct node *n, struct str key)
@@ -74,7 +77,7 @@ void supply_retag(struct node *n, struct str key)
     if (map_get(&r->by_key, key) != NULL) {
         return;
     }
-    struct waiting *w = base_new(sizeof *w, "a change of a tag");
+    struct waiting *w = mem_zalloc(sizeof *w);
     if (str_copy(w->key, sizeof w->key, key) != 0 || map_add(&r->by_key, str_of(w->key), w) != 0) {
         mem_free(w); /* the next full pass over the tags finds this tag again */
         return;
@@ -84,7 +87,7 @@ void supply_retag(struct node *n, struct str key)
 
 struct supply_retags *supply_retags_new(void)
 {
-    struct supply_retags *r = base_new(sizeof *r, "changes of tags");
+    struct supply_retags *r = mem_zalloc(sizeof *r);
 
     list_init(&r->waiting);
     map_init(&r->by_key, SIZE_MAX, sys_random_u64(), sys_random_u64());

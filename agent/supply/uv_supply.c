@@ -18,7 +18,7 @@ static struct image_store_options options_of(const struct settings *s)
 
 static int start(struct node *n, struct err *e)
 {
-    struct supply *s = base_new(sizeof *s, "the images");
+    struct supply *s = mem_zalloc(sizeof *s);
     struct image_store_options opt = options_of(&n->settings);
 
     n->supply = s;
@@ -43,7 +43,10 @@ static int start(struct node *n, struct err *e)
     rc = rc == 0 ? supply_held_start(n) : rc;
     rc = rc == 0 ? supply_named_start(n) : rc;
     rc = rc == 0 ? supply_upstream_start(n, e) : rc;
-    return rc == 0 ? supply_pull_start(n, e) : rc;
+    if (rc == 0) {
+        supply_pull_start(n);
+    }
+    return rc;
 }
 
 static void tick(struct node *n)

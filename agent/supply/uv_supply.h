@@ -66,12 +66,12 @@ struct route_cold_line supply_cold(const struct node *n, enum route_cold_kind ki
  * host. */
 int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], struct err *e);
 /* Like image_store_resolve(), but a tag is resolved by the cluster's tags. */
-int supply_lookup(struct node *n, struct scope *scope, const struct image_ref *ref,
-                  image_resolve_fn *fn, void *arg);
+void supply_lookup(struct node *n, struct scope *scope, const struct image_ref *ref,
+                   image_resolve_fn *fn, void *arg);
 /* Like supply_lookup(), but first pulls a missing image that has an upstream. The pull continues if
  * the scope ends. */
-int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
-                   image_resolve_fn *fn, void *arg);
+void supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
+                    image_resolve_fn *fn, void *arg);
 /* Would a lookup or fetch that has failed with rc fail again, until a person mends the cause? */
 bool supply_is_error_permanent(int rc);
 /* Like image_store_known(), but returns true with *ret set on success, and false also when the

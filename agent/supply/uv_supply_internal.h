@@ -150,7 +150,7 @@ int supply_room_judge_layers(struct node *n, uint64_t bytes, bool may_wait, stru
 bool supply_room_is_coming(struct node *n); /* for arriving blobs or layers */
 
 /* -- uv_pull.c -- */
-int supply_pull_start(struct node *n, struct err *e);
+void supply_pull_start(struct node *n);
 bool supply_is_any_node_missing(const struct node *n);
 enum supply_pull_mode {
     SUPPLY_PULL_STORE,
@@ -190,8 +190,8 @@ void supply_programs_list(struct node *n, struct str list, struct buf *out);
 int supply_upstream_start(struct node *n, struct err *e);
 void supply_upstream_reload(struct node *n);
 /* Like supply_resolve(), but the pull fails at a silent registry's first timeout. */
-int supply_resolve_for_attempt(struct node *n, struct scope *scope, const struct image_ref *ref,
-                               image_resolve_fn *fn, void *arg);
+void supply_resolve_for_attempt(struct node *n, struct scope *scope, const struct image_ref *ref,
+                                image_resolve_fn *fn, void *arg);
 struct supply_kept *supply_kept_new(struct node *n);
 void supply_kept_job(struct node *n, const struct job_news *news);
 void supply_kept_job_gone(struct node *n, const char *job);

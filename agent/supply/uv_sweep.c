@@ -3,7 +3,6 @@
  * The list has the layers of the store's images, plus *recent* layers that the store's listing may
  * lack, because their image is still being fetched or was stored during the listing.
  */
-#include <errno.h>
 
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
@@ -24,7 +23,7 @@ struct supply_sweep {
 
 struct supply_sweep *supply_sweep_new(struct node *n)
 {
-    return base_alloc(&n->scope, sizeof(struct supply_sweep), NULL);
+    return scope_alloc(&n->scope, sizeof(struct supply_sweep), NULL);
 }
 
 /* Forgets the recent layers whose protection has expired. It forgets none while the store is
@@ -64,9 +63,6 @@ static int send_kept(struct node *n, const struct digest *stored, size_t len)
     const struct supply_sweep *s = n->supply->sweep;
     struct digest *kept = mem_calloc(len + s->len, sizeof *kept);
 
-    if (kept == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i < len + s->len; i++) {
         kept[i] = i < len ? stored[i] : s->recent[i - len].diff_id;
     }
@@ -94,6 +90,7 @@ void supply_sweep_layers(struct node *n)
 
     if (!s->listing) {
         forget_expired(s, loop_now_ms(n->loop));
-        s->listing = image_store_diff_ids(n->images, &n->scope, on_diff_ids, n) == 0;
+        image_store_diff_ids(n->images, &n->scope, on_diff_ids, n);
+        s->listing = true;
     }
 }

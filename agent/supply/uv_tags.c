@@ -22,9 +22,8 @@
 
 static void keys_add(struct buf *keys, struct str key)
 {
-    if (buf_addstr(keys, key) != 0 || buf_addc(keys, '\0') != 0) {
-        base_out_of_memory("the names of tags");
-    }
+    INSIST(buf_addstr(keys, key) == 0);
+    INSIST(buf_addc(keys, '\0') == 0);
 }
 
 bool supply_tag_key(const struct image_ref *ref, char dst[TABLE_KEY_MAX + 1])
@@ -168,9 +167,7 @@ static bool row_write(struct node *n, struct str key, const struct tag_state *s,
         now.moved_us = digest_eq(&known.digest, &s->digest) ? known.moved_us : s->since_us;
     }
     supply_tag_state_write(&value, &now);
-    if (buf_error(&value) != 0) {
-        base_out_of_memory("a tag");
-    }
+    INSIST(buf_error(&value) == 0);
     int rc = table_write(n->table, TABLE_TAG, key, buf_str(&value), done, arg, &e);
     if (rc != 0 && base_may_warn(n)) {
         log_warn("cannot publish a tag to the cluster: %s", err_text(&e));
@@ -332,7 +329,7 @@ static void on_not_confirmed(void *arg)
 
 static void confirm(void *arg, struct scope *scope, image_tags_confirmed_fn *done, void *done_arg)
 {
-    struct confirming *x = base_alloc(scope, sizeof *x, NULL);
+    struct confirming *x = scope_alloc(scope, sizeof *x, NULL);
 
     *x = (struct confirming){ .node = arg, .done = done, .arg = done_arg };
     scope_hook_add(scope, &x->forget, confirming_forget, x);

@@ -210,12 +210,9 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
         if (x->ref.digest.algo == DIGEST_NONE) {
             supply_tag_pulled(x->node, &x->ref, &got->digest);
         }
-        rc = image_store_resolve(x->node->images, scope_of(x), &x->ref, on_pulled_resolved, x);
-        why = "out of memory";
+        image_store_resolve(x->node->images, scope_of(x), &x->ref, on_pulled_resolved, x);
     } else {
         log_warn("cannot pull %s: %s", image_ref_format(&x->ref, ref), why);
-    }
-    if (rc != 0) {
         resolve_failed(x, rc, why);
     }
 }
@@ -258,9 +255,9 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
         struct image_ref named = x->ref;
         image = image_resolved_free(image);
         x->by_digest = supply_tag(n, named.repository, named.tag, &named.digest) &&
-                       supply_has(n, &named.digest) &&
-                       image_store_resolve(n->images, scope_of(x), &named, on_looked, x) == 0;
+                       supply_has(n, &named.digest);
         if (x->by_digest) {
+            image_store_resolve(n->images, scope_of(x), &named, on_looked, x);
             return;
         }
         status = -ENOENT;
@@ -290,40 +287,32 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
     }
 }
 
-static int resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
-                   enum pulling pulling, image_resolve_fn *fn, void *arg)
+static void resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
+                    enum pulling pulling, image_resolve_fn *fn, void *arg)
 {
     struct resolving *x = scope_open(&n->scope, sizeof *x, resolving_release);
 
-    if (x == NULL) {
-        return -ENOMEM;
-    }
     *x = (struct resolving){ .node = n, .ref = *ref, .fn = fn, .arg = arg, .pulling = pulling };
-    int rc = image_store_resolve(n->images, scope_of(x), ref, on_looked, x);
-    if (rc != 0) {
-        (void)scope_end(scope_of(x));
-    } else {
-        scope_hook_add(scope, &x->caller_gone, caller_gone, x);
-    }
-    return rc;
+    image_store_resolve(n->images, scope_of(x), ref, on_looked, x);
+    scope_hook_add(scope, &x->caller_gone, caller_gone, x);
 }
 
-int supply_lookup(struct node *n, struct scope *scope, const struct image_ref *ref,
-                  image_resolve_fn *fn, void *arg)
-{
-    return resolve(n, scope, ref, PULL_NEVER, fn, arg);
-}
-
-int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
+void supply_lookup(struct node *n, struct scope *scope, const struct image_ref *ref,
                    image_resolve_fn *fn, void *arg)
 {
-    return resolve(n, scope, ref, PULL_PATIENTLY, fn, arg);
+    resolve(n, scope, ref, PULL_NEVER, fn, arg);
 }
 
-int supply_resolve_for_attempt(struct node *n, struct scope *scope, const struct image_ref *ref,
-                               image_resolve_fn *fn, void *arg)
+void supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
+                    image_resolve_fn *fn, void *arg)
 {
-    return resolve(n, scope, ref, PULL_UNLESS_SILENT, fn, arg);
+    resolve(n, scope, ref, PULL_PATIENTLY, fn, arg);
+}
+
+void supply_resolve_for_attempt(struct node *n, struct scope *scope, const struct image_ref *ref,
+                                image_resolve_fn *fn, void *arg)
+{
+    resolve(n, scope, ref, PULL_UNLESS_SILENT, fn, arg);
 }
 
 bool supply_is_error_permanent(int rc)

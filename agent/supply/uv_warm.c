@@ -79,8 +79,8 @@ static void warm_ask(struct kept *w)
 
     w->again = w->asking;
     if (!w->asking && image_ref_parse(str_of(w->image), &ref, NULL) == 0) {
-        w->asking = (w->pulls ? supply_resolve : supply_lookup)(w->node, scope_of(w), &ref, on_warm,
-                                                                w) == 0;
+        (w->pulls ? supply_resolve : supply_lookup)(w->node, scope_of(w), &ref, on_warm, w);
+        w->asking = true;
     }
 }
 
@@ -113,7 +113,7 @@ static struct kept *warm_add(struct node *n, const char *job)
         return NULL;
     }
     w->job = mem_strdup(job);
-    if (w->job == NULL || map_add(&n->supply->kept->by_job, str_of(w->job), w) != 0) {
+    if (map_add(&n->supply->kept->by_job, str_of(w->job), w) != 0) {
         (void)scope_end(scope_of(w));
         return NULL;
     }
@@ -130,11 +130,11 @@ static void keep(struct node *n, const struct job *job, bool pulls)
     char *image = mem_strdup(job->image);
     char key[IMAGE_REF_CAP];
 
-    if (w == NULL && image != NULL) {
+    if (w == NULL) {
         w = warm_add(n, job->name);
     }
-    if (w == NULL || image == NULL) {
-        mem_free(image); /* out of memory, or too many jobs: the image is not pinned */
+    if (w == NULL) {
+        mem_free(image); /* too many jobs: the image is not pinned */
         return;
     }
     mem_free(w->image);
@@ -259,7 +259,7 @@ static void kept_release(void *p)
 
 struct supply_kept *supply_kept_new(struct node *n)
 {
-    struct supply_kept *k = base_alloc(&n->scope, sizeof *k, kept_release);
+    struct supply_kept *k = scope_alloc(&n->scope, sizeof *k, kept_release);
 
     list_init(&k->jobs);
     map_init(&k->by_job, WARM_MAX, sys_random_u64(), sys_random_u64());

@@ -409,15 +409,9 @@ static int series_room(struct telemetry_series *s)
     if (s->cap < s->max) {
         uint32_t cap = s->cap == 0 ? 16 : s->cap * 2;
         cap = cap < s->max ? cap : s->max;
-        struct telemetry_sample *p = mem_realloc(s->s, cap * sizeof(*p));
-        if (p != NULL) {
-            s->s = p;
-            s->cap = cap;
-            return 0;
-        }
-        if (s->cap < 2) {
-            return -ENOMEM;
-        }
+        s->s = mem_realloc(s->s, cap * sizeof(*s->s));
+        s->cap = cap;
+        return 0;
     }
     INSIST(s->n >= 2);
     if (s->stride > UINT32_MAX / 4) {

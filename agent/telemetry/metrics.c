@@ -2,7 +2,6 @@
  * metrics - the agent's own Prometheus metrics: a table of metric families, and a bounded set of
  * series (struct cell).
  */
-#include <errno.h>
 #include <string.h>
 
 #include "agent/telemetry/telemetry.h"
@@ -270,9 +269,6 @@ static const char *job_name(const struct telemetry_metrics *m, struct telemetry_
         return other_jobs;
     }
     j = mem_zalloc(sizeof(*j) + n + 1);
-    if (j == NULL) {
-        return other_jobs;
-    }
     j->len = n;
     memcpy(j->name, job, n);
     j->name[n] = '\0';
@@ -324,10 +320,6 @@ static struct cell *cell_get(struct telemetry_metrics *m, enum telemetry_metric 
         return c;
     }
     c = mem_zalloc(sizeof(*c) + k.n);
-    if (c == NULL) {
-        m->dropped++;
-        return NULL;
-    }
     list_init(&c->link);
     memcpy(c->text, k.text, k.n);
     c->key = (struct str){ c->text, k.n };
@@ -342,15 +334,12 @@ static struct cell *cell_get(struct telemetry_metrics *m, enum telemetry_metric 
     return c;
 }
 
-int telemetry_metrics_new(uint32_t jobs_max, uint32_t cells_max, const char *version,
-                          const char *revision, uint64_t k0, uint64_t k1,
-                          struct telemetry_metrics **ret, struct err *e)
+struct telemetry_metrics *telemetry_metrics_new(uint32_t jobs_max, uint32_t cells_max,
+                                                const char *version, const char *revision,
+                                                uint64_t k0, uint64_t k1)
 {
     struct telemetry_metrics *m = mem_zalloc(sizeof(*m));
 
-    if (m == NULL) {
-        return err_set(e, -ENOMEM, "cannot allocate memory for metrics");
-    }
     m->jobs_max = jobs_max != 0 ? jobs_max : JOBS_DEFAULT;
     m->version = version;
     m->revision = revision;
@@ -360,8 +349,7 @@ int telemetry_metrics_new(uint32_t jobs_max, uint32_t cells_max, const char *ver
         list_init(&m->families[i]);
     }
     m->magic = METRICS_MAGIC;
-    *ret = m;
-    return 0;
+    return m;
 }
 
 struct telemetry_metrics *telemetry_metrics_free(struct telemetry_metrics *m)
@@ -603,6 +591,6 @@ void telemetry_metrics_write(const struct telemetry_metrics *m, struct buf *out)
         }
     }
     telemetry_prom_family(out, "agent_metrics_dropped_total", TELEMETRY_COUNTER,
-                          "Observations without a series: too many series, or no memory.");
+                          "Observations without a series: too many series.");
     telemetry_prom_u64(out, "agent_metrics_dropped_total", NULL, 0, m->dropped);
 }

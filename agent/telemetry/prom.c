@@ -1,7 +1,6 @@
 /*
  * prom - Prometheus' text format (version 0.0.4), and cAdvisor's container_* families.
  */
-#include <errno.h>
 #include <stddef.h>
 #include <stdio.h>
 #include <string.h>
@@ -235,9 +234,6 @@ int telemetry_prom_live(struct buf *out, const struct telemetry_metrics *m,
     AUTO_MEM struct live_sum *sums = mem_calloc(n + 1, sizeof(*sums));
     size_t len = 0;
 
-    if (sums == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i < n; i++) {
         live_add(live_find(sums, &len, str_of(telemetry_job_label(m, runs[i].job))), &runs[i]);
     }

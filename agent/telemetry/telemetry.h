@@ -387,8 +387,8 @@ struct telemetry_series {
 
 void telemetry_series_init(struct telemetry_series *s, uint32_t max); /* 0: TELEMETRY_SERIES_MAX */
 void telemetry_series_release(struct telemetry_series *s);
-/* Adds a sample to the series. When out of memory, merges pairs of samples instead of growing.
- * Returns -ENOMEM only if not even 2 samples fit. */
+/* Adds a sample to the series. A full series merges pairs of samples instead of growing. Returns
+ * -ENOBUFS if it cannot merge any further. */
 int telemetry_series_add(struct telemetry_series *s, const struct telemetry_sample *sample);
 
 /* ---- Prometheus text ------------------------------------------------------------------------ */
@@ -474,12 +474,12 @@ struct telemetry_metrics;
  * job="other". cells_max limits the number of series (0: 8,192); updates beyond it are counted in
  * agent_metrics_dropped_total. version and revision go into agent_build_info and must be static
  * strings. k0 and k1 are a random hash key. */
-int telemetry_metrics_new(uint32_t jobs_max, uint32_t cells_max, const char *version,
-                          const char *revision, uint64_t k0, uint64_t k1,
-                          struct telemetry_metrics **ret, struct err *e);
+struct telemetry_metrics *telemetry_metrics_new(uint32_t jobs_max, uint32_t cells_max,
+                                                const char *version, const char *revision,
+                                                uint64_t k0, uint64_t k1);
 struct telemetry_metrics *telemetry_metrics_free(struct telemetry_metrics *m);
-/* Add n to a counter, or set a gauge to v; using a metric of another type is a bug. When out of
- * memory, the update is counted as dropped. */
+/* Add n to a counter, or set a gauge to v; using a metric of another type is a bug. Beyond the
+ * limit of series, the update is counted as dropped. */
 void telemetry_count(struct telemetry_metrics *m, enum telemetry_metric id,
                      const struct telemetry_labels *labels, uint64_t n);
 void telemetry_gauge(struct telemetry_metrics *m, enum telemetry_metric id,
@@ -534,7 +534,7 @@ struct telemetry_live {
     int64_t start_wall_us;
 };
 /* Writes the counters of all jobs that have any usage, and the gauges of jobs with live runs.
- * Returns 0, -ENOMEM or the buffer's error. */
+ * Returns 0 or the buffer's error. */
 int telemetry_prom_live(struct buf *out, const struct telemetry_metrics *m,
                         const struct telemetry_live *runs, size_t n);
 

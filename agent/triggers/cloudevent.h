@@ -52,8 +52,8 @@ struct trigger_cloudevent {
 extern const struct json_limits trigger_event_limits;
 
 enum trigger_event_mode trigger_event_get_content_mode(struct str content_type);
-/* Parses an event in binary mode from a request's headers and body. Returns 0, -EINVAL (e names the
- * attribute) or -ENOMEM. */
+/* Parses an event in binary mode from a request's headers and body. Returns 0 or -EINVAL (e names
+ * the attribute). */
 int trigger_event_from_headers(const struct http1_header *headers, size_t n, struct str body,
                                struct trigger_cloudevent *ret, struct err *e);
 /* Parses an event in structured mode: one JSON object, which may be an element of a batch. */

@@ -45,8 +45,8 @@ struct trigger_url_response {
 void trigger_url_response_release(struct trigger_url_response *r);
 /* Converts a handler's result to a response. Framing headers, and headers that would apply to the
  * node's whole origin, are left out. Cookies get hook_path as their path, and a redirect to a path
- * gets it as a prefix. The caller releases *ret even on failure. Returns 0, -EINVAL (e says what is
- * wrong with the result) or -ENOMEM. */
+ * gets it as a prefix. The caller releases *ret even on failure. Returns 0 or -EINVAL (e says what
+ * is wrong with the result). */
 int trigger_url_build_response(struct str result, struct str hook_path,
                                struct trigger_url_response *ret, struct err *e);
 

@@ -1,9 +1,9 @@
 #include "agent/triggers/identity.h"
 
-#include <errno.h>
 #include <stdio.h>
 
 #include "agent/triggers/options.h"
+#include "common/insist.h"
 #include "common/map.h"
 #include "common/mem.h"
 
@@ -75,7 +75,7 @@ static void read_fan_in_row_numbers(struct trigger_after *a, const struct json *
     }
 }
 
-static int read_sensor_sessions(struct trigger_sensor_def *s, const struct json *stored)
+static void read_sensor_sessions(struct trigger_sensor_def *s, const struct json *stored)
 {
     const char *kept = json_text(stored, "session");
 
@@ -83,28 +83,23 @@ static int read_sensor_sessions(struct trigger_sensor_def *s, const struct json 
     for (const struct json *v = json_first(stored, "merged"); v != NULL; v = v->next) {
         struct trigger_sensor_source *all =
             mem_realloc(s->merged, (s->merged_len + 1) * sizeof *all);
-        if (all == NULL) {
-            return -ENOMEM;
-        }
         s->merged = all;
         struct trigger_sensor_source *one = &all[s->merged_len++];
         (void)str_copy(one->filter, sizeof one->filter, json_slice(v, "filter"));
         (void)str_copy(one->session, sizeof one->session, json_slice(v, "session"));
     }
-    return 0;
 }
 
-int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
-                     int64_t created_us, int64_t applied_us)
+void trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
+                      int64_t created_us, int64_t applied_us)
 {
     AUTO_BUF struct buf texts = BUF_INIT(TEXT_MAX);
 
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         append_trigger_ids(set, k, json_get(ids, lists[k]), &texts);
     }
-    if (buf_addc(&texts, '\0') != 0 || (set->id_texts = buf_take(&texts)) == NULL) {
-        return -ENOMEM;
-    }
+    INSIST(buf_addc(&texts, '\0') == 0);
+    set->id_texts = buf_take(&texts);
     const char *id = set->id_texts;
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         for (size_t i = 0; i < set->lists[k].len; i++, id += strlen(id) + 1) {
@@ -120,14 +115,11 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
                                  applied_us);
     }
     for (size_t i = 0; i < set->sensors_len; i++) {
-        if (read_sensor_sessions(&set->sensors[i], json_at(json_get(ids, "sensors"), i)) != 0) {
-            return -ENOMEM;
-        }
+        read_sensor_sessions(&set->sensors[i], json_at(json_get(ids, "sensors"), i));
     }
     for (size_t i = 0; i < set->after_len; i++) {
         read_fan_in_row_numbers(&set->after[i], json_at(json_get(ids, "after"), i));
     }
-    return 0;
 }
 
 /* ---- matching ---- */
@@ -148,10 +140,10 @@ struct candidates {
     struct candidate v[TRIGGER_PER_JOB_MAX];
 };
 
-static int list_triggers_to_match(const struct trigger_revision *r, size_t kind,
-                                  struct candidates *ret)
+static void list_triggers_to_match(const struct trigger_revision *r, size_t kind,
+                                   struct candidates *ret)
 {
-    AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
+    AUTO_BUF struct buf text = BUF_INIT(SIZE_MAX / 2);
     struct json_w w;
 
     for (ret->len = 0; ret->len < r->set->lists[kind].len; ret->len++) {
@@ -170,9 +162,6 @@ static int list_triggers_to_match(const struct trigger_revision *r, size_t kind,
             buf_reset(&text);
             json_w_init(&w, &text, false);
             json_w_value(&w, m);
-            if (buf_error(&text) != 0) {
-                return buf_error(&text);
-            }
             /* Sums, so that the order of the members does not matter. */
             const uint64_t value = map_hash(0, 0, text.data, text.len);
             c->content += str_eqs(m->key, "name") ? 0 : map_hash(value, 0, m->key.p, m->key.n);
@@ -181,7 +170,6 @@ static int list_triggers_to_match(const struct trigger_revision *r, size_t kind,
             }
         }
     }
-    return 0;
 }
 
 static bool do_triggers_match(enum rule rule, const struct candidate *a, const struct candidate *b,
@@ -369,18 +357,16 @@ static void write_new_id(const struct trigger_set *old, const struct trigger_set
     json_kv_cstr(w, "id", id);
 }
 
-static int write_trigger_ids_of_kind(const struct trigger_revision *old,
-                                     const struct trigger_revision *now, size_t kind,
-                                     struct json_w *w)
+static void write_trigger_ids_of_kind(const struct trigger_revision *old,
+                                      const struct trigger_revision *now, size_t kind,
+                                      struct json_w *w)
 {
     unsigned number = TRIGGER_PER_JOB_MAX;
     struct candidates before;
     struct candidates after;
 
-    if (list_triggers_to_match(old, kind, &before) != 0 ||
-        list_triggers_to_match(now, kind, &after) != 0) {
-        return -ENOMEM;
-    }
+    list_triggers_to_match(old, kind, &before);
+    list_triggers_to_match(now, kind, &after);
     for (enum rule rule = BY_NAME; rule <= BY_POSITION; rule++) {
         match_triggers_by_rule(rule, &before, &after);
     }
@@ -406,7 +392,6 @@ static int write_trigger_ids_of_kind(const struct trigger_revision *old,
         json_w_end(w);
     }
     json_w_end(w);
-    return 0;
 }
 
 void trigger_ids_write(const struct trigger_revision *old, const struct trigger_revision *now,
@@ -416,8 +401,8 @@ void trigger_ids_write(const struct trigger_revision *old, const struct trigger_
 
     json_w_begin(&w, out);
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
-        if (now->set->lists[k].len != 0 && write_trigger_ids_of_kind(old, now, k, &w) != 0) {
-            out->error = -ENOMEM;
+        if (now->set->lists[k].len != 0) {
+            write_trigger_ids_of_kind(old, now, k, &w);
         }
     }
     json_w_end(&w);

@@ -15,9 +15,9 @@
 #include "agent/triggers/triggers.h"
 
 /* Gives the set's triggers their ids and times. ids is "trigger_ids", or NULL; the two times are
- * the job's. -ENOMEM. */
-int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
-                     int64_t created_us, int64_t applied_us);
+ * the job's. */
+void trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
+                      int64_t created_us, int64_t applied_us);
 
 struct node;
 struct trigger_revision {

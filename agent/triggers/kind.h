@@ -38,8 +38,8 @@ struct trigger_kind {
     /* Parses one trigger of a job document into item, the kind's own struct. */
     void (*read)(struct trigger_doc *d, const struct json *v, void *item);
     /* Converts the set's parsed triggers of this kind to their final form. Called after all
-     * triggers were parsed without a problem. Returns false when out of memory. May be NULL. */
-    bool (*pack)(struct trigger_set *set);
+     * triggers were parsed without a problem. May be NULL. */
+    void (*pack)(struct trigger_set *set);
     /* Frees what read() has allocated. May be NULL. */
     void (*forget)(void *item);
     /* Adds the problems of a document that only a running node can detect. May be NULL. */
@@ -101,7 +101,7 @@ struct trigger_draft {
     char text[TRIGGER_CRON_TEXT_MAX + 1];
 };
 void trigger_read_schedule(struct trigger_doc *d, const struct json *v, void *item);
-bool trigger_compact_schedules(struct trigger_set *set);
+void trigger_compact_schedules(struct trigger_set *set);
 void trigger_read_hook(struct trigger_doc *d, const struct json *v, void *item);
 void trigger_free_hook_fields(void *item);
 void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item);

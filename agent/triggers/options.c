@@ -21,7 +21,6 @@ static void read_payload_option(struct trigger_doc *d, const struct json *v,
         return;
     }
     o->payload = mem_strndup(s.n != 0 ? s.p : "", s.n);
-    d->no_memory = d->no_memory || o->payload == NULL;
 }
 
 static void read_reply_option(struct trigger_doc *d, const struct json *v,
@@ -60,9 +59,7 @@ static char *join_strings(struct trigger_doc *d, const struct json *v, const cha
         }
         (void)buf_addf(&all, "%s%.*s", all.len != 0 ? separator : "", STR_ARG(s));
     }
-    char *text = buf_error(&all) == 0 ? buf_take(&all) : NULL;
-    d->no_memory = d->no_memory || text == NULL;
-    return text;
+    return buf_take(&all);
 }
 
 static bool is_http_method(struct str s)
@@ -229,15 +226,12 @@ static void read_options(struct trigger_doc *d, size_t kind, const struct json *
         read_option(d, kind, m, o, &w);
     }
     json_w_end(&w);
-    if (buf_error(&run) != 0) {
-        d->no_memory = true;
-    } else if (!str_eqs(buf_str(&run), "{}")) {
+    if (!str_eqs(buf_str(&run), "{}")) {
         o->run = buf_take(&run);
     }
     json_w_init(&w, &text, false);
     json_w_value(&w, v);
-    o->text = buf_error(&text) == 0 ? buf_take(&text) : NULL;
-    d->no_memory = d->no_memory || o->text == NULL;
+    o->text = buf_take(&text);
 }
 
 /* Finds a trigger by a key such as "schedule/nightly". Returns NULL if the job has no such trigger.
@@ -292,9 +286,6 @@ int trigger_options_parse(struct trigger_set *set, const struct json *options,
 
     problems->n = 0;
     set->options = mem_calloc(options->count + 1, sizeof set->options[0]);
-    if (set->options == NULL) {
-        return -ENOMEM;
-    }
     JSON_EACH (v, options) {
         struct trigger_options *o = &set->options[set->options_len++];
         size_t kind = 0;
@@ -309,7 +300,7 @@ int trigger_options_parse(struct trigger_set *set, const struct json *options,
             t->options = o;
         }
     }
-    return d.no_memory ? -ENOMEM : problems->n != 0 ? -EINVAL : 0;
+    return problems->n != 0 ? -EINVAL : 0;
 }
 
 void trigger_options_release(struct trigger_set *set)

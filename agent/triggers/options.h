@@ -33,7 +33,7 @@ struct trigger_options {
 
 /* Parses the options and attaches them to the set's triggers. Invalid options are recorded as
  * problems and the rest still applies, because a stored document may come from a newer agent.
- * Returns 0, -EINVAL (there are problems) or -ENOMEM. */
+ * Returns 0 or -EINVAL (there are problems). */
 int trigger_options_parse(struct trigger_set *set, const struct json *options,
                           struct trigger_problems *problems);
 void trigger_options_release(struct trigger_set *set);

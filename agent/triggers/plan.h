@@ -76,15 +76,15 @@ enum trigger_outcome {
     TRIGGER_ABANDONED, /* the time stays due */
 };
 
-/* Creates a plan without schedules. Returns 0 or -ENOMEM. */
-int trigger_plan_new(const struct trigger_plan_config *cfg, struct trigger_plan **ret);
+/* Creates a plan without schedules. */
+struct trigger_plan *trigger_plan_new(const struct trigger_plan_config *cfg);
 struct trigger_plan *trigger_plan_free(struct trigger_plan *p); /* NULL is fine; returns NULL */
 /* Sets the wall-clock time for the calls that follow. For waited_ms this node was not allowed to
  * fire; that does not count towards the default deadline, up to TRIGGER_PLAN_WAITED_MAX_MS. */
 void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t waited_ms);
 /* Replaces a job's schedules; set may be NULL. The plan keeps a reference to the set; call this
  * again when its `paused` flags change. zones has one zone per schedule; they must outlive the
- * plan. With -ENOMEM or -ENOBUFS (over the limit) nothing has changed. */
+ * plan. With -ENOBUFS (over the limit) nothing has changed. */
 int trigger_plan_set_job_schedules(struct trigger_plan *p, struct str job, struct trigger_set *set,
                                    const struct trigger_zone *const *zones);
 /* Sets the ids of the members that fire schedules, members_max at most. */

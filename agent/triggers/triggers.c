@@ -54,9 +54,7 @@ void trigger_doc_add_problem(struct trigger_doc *d, const char *member, const ch
 static bool record_parse_result(struct trigger_doc *d, const char *member, int rc,
                                 const struct err *e)
 {
-    if (rc == -ENOMEM) {
-        d->no_memory = true;
-    } else if (rc != 0) {
+    if (rc != 0) {
         trigger_doc_add_problem(d, member, "%s", err_text(e));
     }
     return rc == 0;
@@ -358,8 +356,8 @@ static const char *copy_text_to_block(char **at, const char *text, const char *b
 }
 
 /* Converts the schedules as parsed (struct trigger_draft) to compact ones, with all strings in one
- * allocation. Returns false when out of memory. */
-bool trigger_compact_schedules(struct trigger_set *set)
+ * allocation. */
+void trigger_compact_schedules(struct trigger_set *set)
 {
     const struct trigger_draft *drafts = set->lists[TRIGGER_SCHEDULES].items;
     size_t size = 1;
@@ -372,10 +370,6 @@ bool trigger_compact_schedules(struct trigger_set *set)
     }
     char *at = set->schedule_texts = mem_alloc(size);
     struct trigger_schedule *packed = mem_calloc(set->schedules_len + 1, sizeof *packed);
-    if (at == NULL || packed == NULL) {
-        mem_free(packed);
-        return false;
-    }
     for (size_t i = 0; i < set->schedules_len; i++) {
         const struct trigger_draft *x = &drafts[i];
         struct trigger_schedule *s = &packed[i];
@@ -387,7 +381,6 @@ bool trigger_compact_schedules(struct trigger_set *set)
     mem_free(set->schedules);
     set->schedules = packed;
     set->schedules_size = sizeof *packed;
-    return true;
 }
 
 /* ---- hooks ---- */
@@ -400,7 +393,6 @@ static void read_hook_headers(struct trigger_doc *d, const struct json *m, struc
         return;
     }
     h->headers = mem_calloc(m->count + 1, sizeof h->headers[0]);
-    d->no_memory = d->no_memory || h->headers == NULL;
     JSON_EACH (item, m) {
         struct str s;
         bool ok = json_str(item, &s) && s.n != 0 && s.n <= TRIGGER_HOOK_HEADER_MAX;
@@ -419,11 +411,7 @@ static void read_hook_headers(struct trigger_doc *d, const struct json *m, struc
                                     STR_ARG(s));
             return;
         }
-        char *copy = h->headers != NULL ? mem_strndup(s.p, s.n) : NULL;
-        if (copy == NULL) {
-            d->no_memory = true;
-            return;
-        }
+        char *copy = mem_strndup(s.p, s.n);
         h->headers[h->headers_len++] = copy;
     }
 }
@@ -620,7 +608,6 @@ static void read_batch_rules(struct trigger_doc *d, const struct json *v, struct
     }
     if (record_parse_result(d, "batch", batch_rules_read(v, &rules, &e), &e) && a->batch == NULL) {
         a->batch = mem_dup(&rules, sizeof rules);
-        d->no_memory = d->no_memory || a->batch == NULL;
     }
 }
 
@@ -778,10 +765,6 @@ static void read_triggers_of_kind(struct trigger_doc *d, const struct json *v, s
     }
     list->size = k->size;
     list->items = mem_calloc(v->count + 1, k->size);
-    if (list->items == NULL) {
-        d->no_memory = true;
-        return;
-    }
     JSON_EACH (m, v) {
         struct trigger *t = trigger_get_by_index(d->set, kind, list->len);
         char *name = (char *)t + k->name_at;
@@ -839,18 +822,17 @@ int trigger_parse_set(const struct trigger_kind *const *kinds, const struct json
 
     problems->n = 0;
     d.set = mem_zalloc(sizeof *d.set);
-    if (d.set == NULL) {
-        return -ENOMEM;
-    }
     d.set->refs = 1;
     d.set->kinds = kinds;
     read_triggers(&d, triggers);
-    for (size_t k = 0; !d.no_memory && problems->n == 0 && k < TRIGGER_KINDS_LEN; k++) {
-        d.no_memory = kinds[k]->pack != NULL && d.set->lists[k].len != 0 && !kinds[k]->pack(d.set);
-    }
-    if (d.no_memory || problems->n != 0) {
+    if (problems->n != 0) {
         trigger_set_unref(d.set);
-        return d.no_memory ? -ENOMEM : -EINVAL;
+        return -EINVAL;
+    }
+    for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
+        if (kinds[k]->pack != NULL && d.set->lists[k].len != 0) {
+            kinds[k]->pack(d.set);
+        }
     }
     *ret = d.set;
     return 0;
@@ -860,9 +842,7 @@ struct trigger_set *trigger_make_single_schedule_set(const struct trigger_schedu
 {
     struct trigger_set *s = mem_zalloc(sizeof *s);
 
-    if (s == NULL || (s->schedules = mem_dup(schedule, sizeof *schedule)) == NULL) {
-        return mem_free(s);
-    }
+    s->schedules = mem_dup(schedule, sizeof *schedule);
     s->refs = 1;
     s->schedules_len = 1;
     s->schedules_size = sizeof *schedule;

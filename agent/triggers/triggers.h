@@ -197,12 +197,12 @@ struct trigger_problems {
 
 /* Parses a document's "triggers". kinds is indexed by kind number and must outlive the set. job is
  * the job's name, which seeds `H` in cron expressions. Returns 0 and *ret with one reference,
- * -EINVAL with at least one entry in *problems, or -ENOMEM. Zone names are only checked for syntax;
- * the caller looks them up (sys_zone.h). */
+ * -EINVAL with at least one entry in *problems. Zone names are only checked for syntax; the caller
+ * looks them up (sys_zone.h). */
 int trigger_parse_set(const struct trigger_kind *const *kinds, const struct json *triggers,
                       struct str job, struct trigger_set **ret, struct trigger_problems *problems);
 /* Makes a set of one schedule that belongs to no document. The schedule's strings must outlive the
- * set. Returns NULL when out of memory. */
+ * set. */
 struct trigger_set *trigger_make_single_schedule_set(const struct trigger_schedule *schedule);
 struct trigger_set *trigger_set_ref(struct trigger_set *s);   /* returns s */
 struct trigger_set *trigger_set_unref(struct trigger_set *s); /* NULL is fine; returns NULL */
@@ -217,7 +217,7 @@ struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct st
 uint64_t trigger_hash_schedule_name(struct str job, struct str name);
 
 const char *trigger_after_get_outcome_name(enum trigger_after_on v);
-/* Returns a copy of a->when that outlives the document, or NULL when out of memory. */
+/* Returns a copy of a->when that outlives the document, or */
 struct trigger_when *trigger_after_copy_condition(const struct trigger_after *a);
 
 /* Does the topic of a message match an MQTT topic filter ('+' one level, '#' the rest; topics that

@@ -20,7 +20,6 @@ struct trigger_doc {
     struct str job;
     size_t kind;    /* kind of the trigger being parsed */
     char where[96]; /* its path, for problems: "triggers.schedules[0]" */
-    bool no_memory;
 };
 /* Records the problem that m is an unknown member. best: the known member to suggest, or NULL. */
 void trigger_doc_report_unknown_field(struct trigger_doc *d, const struct json *m,

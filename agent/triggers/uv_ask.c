@@ -66,9 +66,6 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
         return;
     }
     const struct trigger_entry **sorted = mem_calloc(jobs->len + 1, sizeof *sorted);
-    if (sorted == NULL) {
-        base_out_of_memory("a list of triggers");
-    }
     while ((x = map_next(jobs, &pos)) != NULL) {
         if (run_filter_has_job(job, str_of(x->name))) {
             sorted[len++] = x;
@@ -95,9 +92,7 @@ void triggers_hash_request(struct str text, uint8_t ret[32])
 {
     struct digest d;
 
-    if (digest_of(DIGEST_SHA256, text.p, text.n, &d) != 0) {
-        base_out_of_memory("a run");
-    }
+    INSIST(digest_of(DIGEST_SHA256, text.p, text.n, &d) == 0);
     memcpy(ret, d.b, 32);
 }
 

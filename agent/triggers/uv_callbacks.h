@@ -44,7 +44,7 @@ void callbacks_close(struct node *n, void (*done)(struct node *n));
 void callbacks_free(struct node *n);
 
 /* Checks that the document's call-backs are valid and that this node may send to their addresses.
- * Returns 0, -EINVAL (with an entry in problems and a message in e) or -ENOMEM. */
+ * Returns 0 or -EINVAL (with an entry in problems and a message in e). */
 int callbacks_check_document(struct node *n, struct job *job, struct job_problems *problems,
                              struct err *e);
 /* Adds a call-back to a document. url and secret ("": unsigned) are untrusted input. Returns the

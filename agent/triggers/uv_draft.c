@@ -7,7 +7,7 @@
 
 void triggers_draft_init(struct node *n)
 {
-    struct triggers *draft = base_new(sizeof *draft, "a draft of triggers");
+    struct triggers *draft = mem_zalloc(sizeof *draft);
 
     REQUIRE(n->triggers->real == NULL);
     draft->node = n;
@@ -20,7 +20,7 @@ void triggers_draft_init(struct node *n)
 /* Takes over one reference to the set. */
 static void add_job_to_draft(struct triggers *draft, const char *name, struct trigger_set *set)
 {
-    struct trigger_entry *x = base_new(sizeof *x, "a draft of triggers");
+    struct trigger_entry *x = mem_zalloc(sizeof *x);
 
     (void)str_copy(x->name, sizeof x->name, str_of(name));
     list_init(&x->behind);
@@ -36,7 +36,7 @@ static void add_job_to_draft(struct triggers *draft, const char *name, struct tr
 bool triggers_draft_add_job(struct node *n, struct str name, const struct json *triggers)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
-    struct job *job = base_new(sizeof *job, "a draft of triggers");
+    struct job *job = mem_zalloc(sizeof *job);
     struct trigger_set *set = NULL;
     struct json_w w;
 
@@ -48,10 +48,12 @@ bool triggers_draft_add_job(struct node *n, struct str name, const struct json *
     }
     job->created_us = job->updated_us = sys_wall_us();
     job->triggers = buf_error(&text) == 0 ? buf_take(&text) : NULL;
-    const bool is_valid =
-        (triggers == NULL || triggers->type == JSON_OBJECT) && job->triggers != NULL &&
-        job_name_ok(name) && str_copy(job->name, sizeof job->name, name) == 0 &&
-        triggers_normalize_schedules(job) == 0 && triggers_parse(job, &set, NULL) == 0;
+    bool is_valid = (triggers == NULL || triggers->type == JSON_OBJECT) && job->triggers != NULL &&
+                    job_name_ok(name) && str_copy(job->name, sizeof job->name, name) == 0;
+    if (is_valid) {
+        triggers_normalize_schedules(job);
+        is_valid = triggers_parse(job, &set, NULL) == 0;
+    }
     if (is_valid) {
         add_job_to_draft(n->triggers, job->name, set);
     }

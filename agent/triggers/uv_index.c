@@ -45,10 +45,8 @@ static struct trigger_group *find_or_add_trigger_group(struct trigger_groups *gr
         return g;
     }
     g = mem_zalloc(sizeof *g);
-    if (g == NULL || (g->text = mem_strdup(text)) == NULL ||
-        map_add(&groups->map, str_of(g->text), g) != 0) {
-        base_out_of_memory("the index of triggers");
-    }
+    g->text = mem_strdup(text);
+    INSIST(map_add(&groups->map, str_of(g->text), g) == 0);
     g->groups = groups;
     list_init(&g->link);
     list_init(&g->refs);
@@ -120,9 +118,6 @@ void triggers_index_add_job(struct triggers *t, struct trigger_entry *x)
         return;
     }
     x->refs = mem_calloc(x->refs_len, sizeof *x->refs);
-    if (x->refs == NULL) {
-        base_out_of_memory("the index of triggers");
-    }
     (void)make_index_entries(t, x, x->refs);
 }
 

@@ -50,9 +50,9 @@ static struct firing *find_or_add_pending_row(struct node *n, struct str key)
 
     if (f == NULL) {
         write_pending_rows(n, all->by_key.len == WAITING_MAX ? 1 : 0);
-        f = base_new(sizeof *f, "a trigger's last run");
+        f = mem_zalloc(sizeof *f);
         (void)str_copy(f->key, sizeof f->key, key);
-        base_asked(map_add(&all->by_key, str_of(f->key), f));
+        INSIST(map_add(&all->by_key, str_of(f->key), f) == 0);
         list_push_back(&all->waiting, &f->link);
     }
     return f;

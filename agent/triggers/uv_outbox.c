@@ -57,7 +57,7 @@ void triggers_update_outbox(struct node *n, struct scope *scope, struct ulid id,
                             enum job_outbox_change how, const struct run_outbox_entry *entries,
                             size_t len, triggers_outbox_fn *fn, void *arg)
 {
-    struct change *x = base_open(scope, sizeof *x + len * sizeof entries[0], NULL);
+    struct change *x = scope_open(scope, sizeof *x + len * sizeof entries[0], NULL);
 
     *x = (struct change){ .node = n, .id = id, .how = how, .fn = fn, .arg = arg, .len = len };
     memcpy(x->entries, entries, len * sizeof entries[0]);

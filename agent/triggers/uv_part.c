@@ -43,7 +43,7 @@ static void store_ended_run_with_outbox(struct node *n, struct scope *scope, con
                                         job_store_run_fn *fn, void *arg)
 {
     struct run_outbox_entry entries[TRIGGERS_AFTER_ENTRIES_MAX + TRIGGER_CALLBACKS_MAX];
-    struct ending *x = base_alloc(scope, sizeof *x, NULL);
+    struct ending *x = scope_alloc(scope, sizeof *x, NULL);
     size_t len = 0;
 
     _Static_assert(ARRAY_LEN(entries) <= RUN_OUTBOX_MAX, "an outbox has room for a whole end");

@@ -45,8 +45,8 @@ struct triggers_planner {
     bool is_recording; /* the planner is writing a row */
 };
 
-/* Creates the plan for max schedules. -ENOMEM. */
-int triggers_planner_init(struct triggers_planner *p, size_t max);
+/* Creates the plan for max schedules. */
+void triggers_planner_init(struct triggers_planner *p, size_t max);
 /* Fires what is due, soon. */
 void triggers_planner_wake(struct triggers_planner *p);
 /* Like trigger_plan_set_job_schedules(); also reads the schedules' tallies. */

@@ -32,7 +32,7 @@ static int parse_trigger_set(const struct job *job, struct trigger_set **ret,
         problems->n = 1;
         (void)snprintf(problems->items[0].field, sizeof problems->items[0].field, "triggers");
         (void)snprintf(problems->items[0].detail, sizeof problems->items[0].detail, "too large");
-        return rc == -ENOMEM ? rc : -EINVAL;
+        return -EINVAL;
     }
     return trigger_parse_set(triggers_kinds, json_root(doc), str_of(job->name), ret, problems);
 }
@@ -45,7 +45,7 @@ static int parse_trigger_options(const struct job *job, struct trigger_set *set,
     const char *text = job->trigger_options != NULL ? job->trigger_options : "{}";
     int rc = json_parse(text, strlen(text), NULL, &doc, NULL);
 
-    return rc == 0 ? trigger_options_parse(set, json_root(doc), problems) : -ENOMEM;
+    return rc == 0 ? trigger_options_parse(set, json_root(doc), problems) : -EINVAL;
 }
 
 /* Parses a stored job's triggers with their options and ids. Options that are invalid are ignored,
@@ -57,14 +57,14 @@ static int load_trigger_set(const struct job *job, struct trigger_set **ret,
     const char *text = job->trigger_ids != NULL ? job->trigger_ids : "{}";
     const int rc = parse_trigger_set(job, ret, problems);
 
-    if (rc == 0 && (parse_trigger_options(job, *ret, problems) == -ENOMEM ||
-                    json_parse(text, strlen(text), NULL, &ids, NULL) != 0 ||
-                    trigger_ids_read(*ret, str_of(job->name), json_root(ids), job->created_us,
-                                     job->updated_us) != 0)) {
-        *ret = trigger_set_unref(*ret);
-        return -ENOMEM;
+    if (rc != 0) {
+        return rc;
     }
-    return rc;
+    (void)parse_trigger_options(job, *ret, problems);
+    (void)json_parse(text, strlen(text), NULL, &ids, NULL);
+    trigger_ids_read(*ret, str_of(job->name), ids != NULL ? json_root(ids) : NULL, job->created_us,
+                     job->updated_us);
+    return 0;
 }
 
 int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e)
@@ -104,10 +104,8 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
                                               .can_keep_sessions =
                                                   cluster_supports_protocol(n, PROTOCOL_0_7) };
         trigger_ids_write(&before, &now, &ids);
-        rc = buf_error(&ids) == 0 && (job->trigger_ids = buf_take(&ids)) != NULL ? 0 : -ENOMEM;
-    }
-    if (rc == -ENOMEM) {
-        base_out_of_memory("a job's triggers");
+        INSIST(buf_error(&ids) == 0);
+        job->trigger_ids = buf_take(&ids);
     }
     trigger_set_unref(old_set);
     trigger_set_unref(set);
@@ -118,7 +116,7 @@ static int check_run_overrides(struct node *n, const struct job *job, const stru
                                struct job_problems *problems)
 {
     struct job_problems *found = mem_zalloc(sizeof *found);
-    int rc = found == NULL ? -ENOMEM : 0;
+    int rc = 0;
 
     for (size_t i = 0; (rc == 0 || rc == -EINVAL) && i < set->options_len; i++) {
         const struct trigger_options *o = &set->options[i];
@@ -150,8 +148,8 @@ int triggers_check_document(struct node *n, struct job *job, struct job_problems
         return 0;
     }
     found = mem_zalloc(sizeof *found);
-    int rc = found == NULL ? -ENOMEM : triggers_normalize_schedules(job);
-    rc = rc == 0 ? parse_trigger_set(job, &set, found) : rc;
+    triggers_normalize_schedules(job);
+    int rc = parse_trigger_set(job, &set, found);
     rc = rc == 0 ? parse_trigger_options(job, set, found) : rc;
     rc = rc == 0 ? check_run_overrides(n, job, set, problems) : rc;
     for (size_t i = 0; rc == -EINVAL && i < found->n; i++) {
@@ -246,11 +244,8 @@ static struct trigger_entry *create_job_triggers(const struct job *job)
 {
     struct trigger_problems *problems = mem_zalloc(sizeof *problems);
     struct trigger_entry *x = mem_zalloc(sizeof *x);
-    int rc = problems == NULL || x == NULL ? -ENOMEM : load_trigger_set(job, &x->set, problems);
+    int rc = load_trigger_set(job, &x->set, problems);
 
-    if (rc == -ENOMEM) {
-        base_out_of_memory("a job's triggers");
-    }
     if (rc != 0) {
         log_error("job '%s': %s: %s: its triggers are off", job->name, problems->items[0].field,
                   problems->items[0].detail);
@@ -387,11 +382,10 @@ static void read_jobs(void *arg)
 
 void triggers_load(struct node *n)
 {
-    if (table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_on_schedule_row_changed, n) !=
-            0 ||
-        table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row_changed, n) != 0) {
-        base_out_of_memory("a watch of the table");
-    }
+    struct scope *s = &n->scope;
+
+    INSIST(table_watch(n->table, s, TABLE_SCHEDULE, triggers_on_schedule_row_changed, n) == 0);
+    INSIST(table_watch(n->table, s, TABLE_PAUSE, on_pause_row_changed, n) == 0);
     n->loading = true;
     read_jobs(n);
 }
@@ -401,18 +395,12 @@ int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
     struct triggers *t = mem_zalloc(sizeof *t);
     int rc = 0;
 
-    if (t == NULL) {
-        return err_set(e, -ENOMEM, "cannot start the triggers");
-    }
     t->node = n;
     triggers_index_init(t, k0, k1);
     n->triggers = t;
     for (size_t k = 0; rc == 0 && k < TRIGGER_KINDS_LEN; k++) {
         const struct trigger_kind *kind = triggers_kinds[k];
         t->own[k] = mem_zalloc(kind->own_size + 1);
-        if (t->own[k] == NULL) {
-            return err_set(e, -ENOMEM, "cannot start the triggers");
-        }
         rc = kind->start != NULL ? kind->start(n, t->own[k], e) : 0;
     }
     return rc;

@@ -30,11 +30,11 @@ void triggers_free(struct node *n);
 
 /* Checks that the document's triggers are valid, that its time zones exist, and that its `after`
  * triggers form no cycle. Also rewrites its schedules into the form that every release reads.
- * Returns 0, -EINVAL (problems has as many as fit, e the first) or -ENOMEM. */
+ * Returns 0 or -EINVAL (problems has as many as fit, e the first). */
 int triggers_check_document(struct node *n, struct job *job, struct job_problems *problems,
                             struct err *e);
 /* Parses a document's triggers. *ret has one reference, or is NULL if the job has no triggers.
- * Returns 0, -EINVAL or -ENOMEM. */
+ * Returns 0 or -EINVAL. */
 int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e);
 /* Sets job->trigger_ids, by which the triggers of a new revision continue those of `old`, which
  * may be NULL. job->updated_us must be set. */

@@ -93,8 +93,7 @@ struct triggers {
 
 void triggers_index_init(struct triggers *t, uint64_t k0, uint64_t k1);
 void triggers_index_release(struct triggers *t);
-/* Indexes a job's triggers; x->set and x->name must be set. Running out of memory ends the process,
- * as it does for all documents. */
+/* Indexes a job's triggers; x->set and x->name must be set. */
 void triggers_index_add_job(struct triggers *t, struct trigger_entry *x);
 void triggers_index_remove_job(struct trigger_entry *x);
 /* Returns a job's entry, or NULL if the job has no triggers. */
@@ -128,9 +127,9 @@ static inline const char *triggers_get_table_key(unsigned run, const struct trig
 
 /* -- uv_plain.c -- */
 
-/* Rewrites a document's schedules into the form that every release reads, where such a form exists.
- * Returns 0 or -ENOMEM. */
-int triggers_normalize_schedules(struct job *job);
+/* Rewrites a document's schedules into the form that every release reads, where such a form
+ * exists. */
+void triggers_normalize_schedules(struct job *job);
 
 /* -- uv_pause.c -- */
 

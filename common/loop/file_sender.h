@@ -40,7 +40,6 @@ struct file_sender_args {
     void *arg;
 };
 
-/* Returns NULL when out of memory. */
 struct file_sender *file_sender_new(const struct file_sender_args *args);
 /* Accepts NULL; returns NULL. A pool job that is still running keeps the loop alive. */
 struct file_sender *file_sender_free(struct file_sender *s);

@@ -57,10 +57,8 @@ struct http_client_options {
     void *arg; /* passed to may_connect and open */
 };
 
-/* Creates a client. opt may be NULL; members that are zero get their defaults. Returns 0 or
- * -ENOMEM. */
-int http_client_start(struct loop *loop, const struct http_client_options *opt,
-                      struct http_client **ret, struct err *e);
+/* Creates a client. opt may be NULL; members that are zero get their defaults. */
+struct http_client *http_client_start(struct loop *loop, const struct http_client_options *opt);
 /* Ends the remaining calls with -ECANCELED, then frees the client and calls on_closed. */
 void http_client_close(struct http_client *c, void (*on_closed)(void *arg), void *arg);
 
@@ -93,7 +91,7 @@ struct http_call_events {
 
 /* Creates a call: add headers and a body, then use http_call_send(). method and target ("/v2/") are
  * copied. The client sets Host, User-Agent, and Content-Length or Transfer-Encoding. body_max
- * limits the response's body, in bytes. Returns NULL when out of memory. */
+ * limits the response's body, in bytes. */
 struct http_call *http_call_new(struct http_client *c, const struct http_target *to,
                                 const char *method, const char *target, uint64_t body_max,
                                 const struct http_call_events *ev);

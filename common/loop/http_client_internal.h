@@ -180,11 +180,10 @@ struct http_client {
 };
 
 /* -- uv_http_client.c -- */
-/* Sets a deadline ms from now. Returns false when out of memory; the deadline is then not set. */
-bool http_client_due(struct http_client *c, struct http_due *due, uint64_t ms);
+/* Sets a deadline ms from now. */
+void http_client_due(struct http_client *c, struct http_due *due, uint64_t ms);
 void http_client_due_clear(struct http_client *c, struct http_due *due);
-/* Returns a new reference to the call's destination, creating it if needed, or NULL when out of
- * memory. */
+/* Returns a new reference to the call's destination, creating it if needed, or */
 struct http_place *http_client_place(struct http_client *c, const struct http_call *call);
 /* Assigns waiting calls to idle or new connections, as far as the limit allows. */
 void http_place_dispatch(struct http_place *p);
@@ -209,8 +208,8 @@ void http_link_dialed(struct http_link *l);
 void http_link_handshake(struct http_link *l);
 /* Frees the connection if it is closing and has no socket or lookup left. */
 void http_link_maybe_gone(struct http_link *l);
-/* Opens a new connection for the call. Returns 0 or -ENOMEM. */
-int http_link_new(struct http_place *p, struct http_call *call);
+/* Opens a new connection for the call. */
+void http_link_new(struct http_place *p, struct http_call *call);
 /* Starts the call on an idle connection. */
 void http_link_take(struct http_link *l, struct http_call *call);
 void http_link_write(struct http_link *l, const uv_buf_t *iov, unsigned n);

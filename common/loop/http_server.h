@@ -95,8 +95,8 @@ struct http_server_stats {
     uint64_t responses_by_class[6]; /* [2] = 2xx … */
 };
 
-/* Takes over the listening socket `fd` (non-blocking TCP or unix), in case of failure too. 0,
- * -ENOMEM, or libuv's error. The first byte of a connection tells TLS from plain HTTP. */
+/* Takes over the listening socket `fd` (non-blocking TCP or unix), in case of failure too. 0, or
+ * libuv's error. The first byte of a connection tells TLS from plain HTTP. */
 int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options *opt,
                       const struct http_server_handler *handler, struct http_server **ret,
                       struct err *e);

@@ -206,8 +206,7 @@ size_t http_conn_queued(const struct http_conn *c);
 uint64_t http_conn_taken(const struct http_conn *c);
 
 /* -- uv_http_req.c -- */
-/* Creates the request whose head the connection has just parsed. Returns NULL when out of memory.
- */
+/* Creates the request whose head the connection has just parsed. */
 struct http_req *http_req_new(struct http_conn *c);
 /* Calls on_done, then frees the request or caches it for reuse. */
 void http_req_finish(struct http_req *req, bool aborted);

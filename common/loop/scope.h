@@ -47,8 +47,7 @@ struct scope {
 /* Initializes a root scope, whose memory must live until o's on_closed. The root keeps o open until
  * the root has ended and all its descendants are freed. */
 void scope_init(struct scope *root, struct loop_owner *o);
-/* Creates a child scope, which ends with its parent at the latest. Returns NULL when out of memory.
- */
+/* Creates a child scope, which ends with its parent at the latest. */
 struct scope *scope_new(struct scope *parent);
 /* Ends a scope: first ends its children, then runs its hooks (scope_hook_add()), newest first. s
  * may be NULL, and a second call is harmless while the memory is valid. Returns NULL. */
@@ -61,7 +60,7 @@ bool scope_ended(const struct scope *s);
 
 /* --- memory --- */
 
-/* Allocates zeroed memory in s, or returns NULL. release (may be NULL) frees what the struct owns,
+/* Allocates zeroed memory in s. release (may be NULL) frees what the struct owns,
  * such as buffers and descriptors. It runs on the loop just before the memory is freed: children
  * before their parent, and the newest allocation first. */
 void *scope_alloc(struct scope *s, size_t size, scope_fn *release);

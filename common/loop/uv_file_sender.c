@@ -88,7 +88,7 @@ static bool has_running_job(const struct file_sender *s)
     return s->job_state == JOB_RUNNING || s->job_state == JOB_OBSOLETE;
 }
 
-/* Returns -EAGAIN, or -ENOMEM. */
+/* Returns -EAGAIN. */
 static int start_job(struct file_sender *s, uv_stream_t *stream, bool sends, size_t piece_cap)
 {
     struct job *job = &s->job;
@@ -97,10 +97,7 @@ static int start_job(struct file_sender *s, uv_stream_t *stream, bool sends, siz
     if (job->piece_cap != piece_cap) {
         mem_free(job->piece);
         job->piece = mem_alloc(piece_cap);
-        job->piece_cap = job->piece != NULL ? piece_cap : 0;
-    }
-    if (job->piece == NULL) {
-        return -ENOMEM;
+        job->piece_cap = piece_cap;
     }
     job->socket = sends && uv_fileno((uv_handle_t *)stream, &fd) == 0 ? fd_dup(fd, 3) : -1;
     job->offset = s->offset + s->sent;
@@ -176,10 +173,6 @@ struct file_sender *file_sender_new(const struct file_sender_args *args)
 {
     struct file_sender *s = mem_zalloc(sizeof *s + args->head.n);
 
-    if (s == NULL) {
-        (void)fd_close(args->fd);
-        return NULL;
-    }
     s->job = (struct job){ .fd = args->fd, .socket = -1 };
     s->ops = args->ops;
     s->arg = args->arg;

@@ -167,7 +167,7 @@ static bool link_step(struct http_link *l, const char *p, size_t n, size_t *ret_
     call->answered = call->answered || n > 0;
     int rc = http1_feed(l->parser, p, n, ret_used, &body, &e);
     if (rc < 0) {
-        answer_over(l, rc == -ENOMEM ? rc : -EPROTO, "the answer of %s is not HTTP: %s",
+        answer_over(l, -EPROTO, "the answer of %s is not HTTP: %s",
                     http_link_name(l->place, name, sizeof(name)), err_text(&e));
     } else if (rc == HTTP1_HEAD) {
         on_head(l);
@@ -232,9 +232,8 @@ static void wait_update(struct http_link *l, bool progress)
     }
     if (wait_ms(l, w) == UINT_MAX) {
         http_client_due_clear(l->client, &l->due);
-    } else if (!http_client_due(l->client, &l->due, wait_ms(l, w))) {
-        l->broken_rc = UV_ENOMEM;
-        http_link_kick(l);
+    } else {
+        http_client_due(l->client, &l->due, wait_ms(l, w));
     }
 }
 
@@ -283,9 +282,6 @@ static void keep_rest(struct http_link *l, const char *p, size_t n)
         l->pending = mem_dup(p, n);
         l->pending_at = 0;
         l->pending_len = n;
-        if (l->pending == NULL) {
-            http_link_lost(l, -ENOMEM, "out of memory for an answer");
-        }
     }
 }
 

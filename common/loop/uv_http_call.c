@@ -92,20 +92,11 @@ struct http_call *http_call_new(struct http_client *c, const struct http_target 
                                 const struct http_call_events *ev)
 {
     struct http_call *call = mem_zalloc(sizeof(*call));
-    if (call == NULL) {
-        return NULL;
-    }
     for (const char *p = target; *p != '\0'; p++) {
         REQUIRE((unsigned char)*p > ' ' && *p != '\x7f');
     }
     call->host = mem_strdup(to->host);
     call->tls_name = mem_strdup(to->tls == NULL ? "" : to->tls_name ? to->tls_name : to->host);
-    if (call->host == NULL || call->tls_name == NULL) {
-        mem_free(call->host);
-        mem_free(call->tls_name);
-        mem_free(call);
-        return NULL;
-    }
     REQUIRE(strlen(call->host) < 256 && strlen(call->tls_name) < 256);
     call->client = c;
     call->port = to->port;
@@ -173,8 +164,8 @@ void http_call_deadline(struct http_call *call, uint64_t ms)
 {
     if (ms == 0) {
         http_client_due_clear(call->client, &call->due);
-    } else if (!http_client_due(call->client, &call->due, ms)) {
-        http_call_fail(call, -ENOMEM, "out of memory for an HTTP request's timer");
+    } else {
+        http_client_due(call->client, &call->due, ms);
     }
 }
 
@@ -289,7 +280,8 @@ void http_call_send(struct http_call *call)
     }
     call->place = http_client_place(c, call);
     if (call->place == NULL) {
-        http_call_fail(call, -ENOMEM, "%s:%u: out of memory", call->host, call->port);
+        http_call_fail(call, -ENOBUFS, "%s:%u: too many hosts are being called", call->host,
+                       call->port);
         return;
     }
     if (c->stats.waiting >= c->opt.waiting_max) {
@@ -402,9 +394,6 @@ void http_call_body_file(struct http_call *call, int fd, uint64_t offset, uint64
     call->file_len = n;
     call->file = file_sender_new(&(struct file_sender_args){
         .fd = fd, .offset = offset, .length = n, .ops = &ops, .arg = call });
-    if (call->file == NULL) {
-        http_call_fail(call, -ENOMEM, "%s:%u: out of memory", call->host, call->port);
-    }
 }
 
 static void file_next(struct http_call *call)

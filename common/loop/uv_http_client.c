@@ -14,7 +14,7 @@
 #include "common/loop/tls.h"
 #include "common/mem.h"
 
-enum { PLACES_MAX = 16384, DUE_MAX = 1 << 20 };
+enum { PLACES_MAX = 16384 };
 
 /* -- deadlines -- */
 
@@ -44,13 +44,13 @@ static void timer_fired(struct loop_timer *t)
     timer_arm(c);
 }
 
-bool http_client_due(struct http_client *c, struct http_due *due, uint64_t ms)
+void http_client_due(struct http_client *c, struct http_due *due, uint64_t ms)
 {
     uint64_t at = loop_now_ms(c->loop) + ms;
     if (due->node.index != SIZE_MAX) {
         heap_update(&c->due, &due->node, at);
-    } else if (heap_push(&c->due, &due->node, at) != 0) {
-        return false;
+    } else {
+        INSIST(heap_push(&c->due, &due->node, at) == 0);
     }
     /* Restart the timer only for an earlier deadline. If a deadline was postponed, the timer
      * re-arms itself when it fires. */
@@ -58,7 +58,6 @@ bool http_client_due(struct http_client *c, struct http_due *due, uint64_t ms)
         (!loop_timer_active(&c->timer) || uv_timer_get_due_in(&c->timer.uv) > ms)) {
         timer_arm(c);
     }
-    return true;
 }
 
 void http_client_due_clear(struct http_client *c, struct http_due *due)
@@ -89,9 +88,6 @@ struct http_place *http_client_place(struct http_client *c, const struct http_ca
         return p;
     }
     p = mem_zalloc(sizeof(*p) + n);
-    if (p == NULL) {
-        return NULL;
-    }
     memcpy(p->key, key, n);
     p->key_len = n;
     p->client = c;
@@ -102,8 +98,7 @@ struct http_place *http_client_place(struct http_client *c, const struct http_ca
     list_init(&p->idle);
     list_init(&p->waiting);
     if (map_add(&c->places, (struct str){ p->key, n }, p) != 0) {
-        mem_free(p);
-        return NULL;
+        return mem_free(p);
     }
     p->tls = tls_context_ref(call->tls);
     p->refs = 1;
@@ -142,8 +137,8 @@ void http_place_dispatch(struct http_place *p)
         c->stats.waiting--;
         if (!wants_new) {
             http_link_take(idle, call);
-        } else if (http_link_new(p, call) != 0) {
-            http_call_fail(call, -ENOMEM, "out of memory for a connection to %s", call->host);
+        } else {
+            http_link_new(p, call);
         }
     }
 }
@@ -171,24 +166,16 @@ static unsigned or_default(unsigned value, unsigned fallback)
     return value != 0 ? value : fallback;
 }
 
-int http_client_start(struct loop *loop, const struct http_client_options *opt,
-                      struct http_client **ret, struct err *e)
+struct http_client *http_client_start(struct loop *loop, const struct http_client_options *opt)
 {
     static const struct http_client_options none;
     uint64_t key[2] = { 0, 0 };
     struct http_client *c = mem_alloc(sizeof(*c));
     const struct http_client_options *o = opt != NULL ? opt : &none;
-    if (c == NULL) {
-        return err_set(e, -ENOMEM, "cannot start the HTTP client");
-    }
     /* Zero all but the large read buffers at the struct's end, so that their pages stay untouched:
      * most clients never read anything. */
     memset(c, 0, offsetof(struct http_client, rbuf));
     c->user_agent = mem_strdup(o->user_agent != NULL ? o->user_agent : "");
-    if (c->user_agent == NULL) {
-        mem_free(c);
-        return err_set(e, -ENOMEM, "cannot start the HTTP client");
-    }
     c->loop = loop;
     c->opt = *o;
     c->opt.user_agent = NULL;
@@ -203,15 +190,14 @@ int http_client_start(struct loop *loop, const struct http_client_options *opt,
         key[0] = uv_hrtime();
     }
     map_init(&c->places, PLACES_MAX, key[0], key[1]);
-    heap_init(&c->due, DUE_MAX);
+    heap_init(&c->due, SIZE_MAX); /* limited by the calls and the links */
     buf_init(&c->cipher, (size_t)4 * HTTP_LINK_TLS_SLICE);
     list_init(&c->calls);
     list_init(&c->links);
     list_init(&c->old);
     loop_owner_init(&c->owner, loop, client_gone);
     loop_timer_init(&c->timer, &c->owner, timer_fired);
-    *ret = c;
-    return 0;
+    return c;
 }
 
 void http_client_close(struct http_client *c, void (*on_closed)(void *arg), void *arg)

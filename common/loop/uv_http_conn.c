@@ -8,7 +8,6 @@
  *                     v                   v too much unread, error, Connection: close
  *                   problem ─────────> linger (FIN sent, input dropped) ──EOF, 2 s──> closed
  */
-#include <errno.h>
 #include <limits.h>
 #include <string.h>
 
@@ -219,8 +218,7 @@ static void conn_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
         }
     }
     /* A server with few connections (HTTP_SERVER_SMALL) allocates a buffer for each read, and
-     * avoids HTTP_READ_BUF because malloc() would map and unmap that size each time. If base is
-     * NULL, libuv reports UV_ENOBUFS and the connection is closed. */
+     * avoids HTTP_READ_BUF because malloc() would map and unmap that size each time. */
     buf->len = !small && (wanted || c->linger) ? HTTP_READ_BUF : HTTP_READ_AHEAD;
     buf->base = small ? mem_alloc(buf->len) : c->server->rbuf;
 }
@@ -265,7 +263,7 @@ void http_conn_linger(struct http_conn *c)
     c->linger = true;
     c->pending = mem_free(c->pending);
     uv_shutdown_t *req = mem_alloc(sizeof(*req));
-    if (req == NULL || uv_shutdown(req, &c->uv.stream, shutdown_done) != 0) {
+    if (uv_shutdown(req, &c->uv.stream, shutdown_done) != 0) {
         mem_free(req);
         http_conn_break(c);
         return;
@@ -280,20 +278,17 @@ void http_conn_linger(struct http_conn *c)
 
 /* -- the pump -- */
 
-static int parser_get(struct http_conn *c)
+static void parser_get(struct http_conn *c)
 {
     struct http_server *s = c->server;
     const struct http1_options opt = { .drop_header = s->opt.drop_header,
                                        .keep_trailers = s->opt.keep_trailers };
     if (s->parser_pool_len > 0) {
         c->parser = s->parser_pool[--s->parser_pool_len];
-        return 0;
+        return;
     }
-    int rc = http1_new(HTTP1_REQUEST, &c->parser);
-    if (rc == 0) {
-        http1_set_options(c->parser, &opt);
-    }
-    return rc;
+    c->parser = http1_new(HTTP1_REQUEST);
+    http1_set_options(c->parser, &opt);
 }
 
 static bool conn_head(struct http_conn *c, const char *p, size_t n, size_t *ret_used)
@@ -302,16 +297,15 @@ static bool conn_head(struct http_conn *c, const char *p, size_t n, size_t *ret_
     if (n == 0) {
         return false;
     }
-    if (c->parser == NULL && parser_get(c) != 0) {
-        http_conn_break(c);
-        return false;
+    if (c->parser == NULL) {
+        parser_get(c);
     }
     struct str body;
     struct err e;
     int rc = http1_feed(c->parser, p, n, ret_used, &body, &e);
     if (rc < 0) {
         s->stats.bad_requests_total++;
-        http_res_problem(c, rc == -ENOMEM ? 503 : http1_status(c->parser), e.text);
+        http_res_problem(c, http1_status(c->parser), e.text);
         return false;
     }
     if (rc != HTTP1_HEAD) {
@@ -320,10 +314,6 @@ static bool conn_head(struct http_conn *c, const char *p, size_t n, size_t *ret_
     s->stats.requests_total++;
     http_conn_wait(c, HTTP_WAIT_NONE);
     c->req = http_req_new(c);
-    if (c->req == NULL) {
-        http_res_problem(c, 503, "out of memory");
-        return false;
-    }
     s->handler.on_request(s->handler.arg, c->req);
     return true;
 }
@@ -454,9 +444,6 @@ static void conn_keep_rest(struct http_conn *c, const char *p, size_t n)
         c->pending = mem_dup(p, n);
         c->pending_at = 0;
         c->pending_len = (uint32_t)n;
-        if (c->pending == NULL) {
-            http_conn_break(c);
-        }
     }
 }
 

@@ -80,9 +80,6 @@ static void dial_answered(uv_connect_t *req, int status)
 static int dial(struct http_link *l, const struct sockaddr *to)
 {
     struct http_dial *d = mem_zalloc(sizeof(*d));
-    if (d == NULL) {
-        return UV_ENOMEM;
-    }
     int rc = uv_tcp_init(l->client->loop->uv, &d->tcp);
     INSIST(rc == 0); /* cannot fail: no socket is created yet */
     d->owner = l;
@@ -109,9 +106,8 @@ static void dial_next(struct http_link *l)
         int rc = dial(l, to);
         if (rc == 0) {
             if (l->addrs_tried < l->addrs_len) {
-                /* Try the next address in parallel after NEXT_MS. If setting that deadline fails
-                 * for lack of memory, the next address is tried only after this one fails. */
-                (void)http_client_due(l->client, &l->later, NEXT_MS);
+                /* Try the next address in parallel after NEXT_MS. */
+                http_client_due(l->client, &l->later, NEXT_MS);
             }
             return;
         }
@@ -209,7 +205,7 @@ static void open_later(struct http_due *due)
 {
     struct http_link *l = CONTAINER_OF(due, struct http_link, later);
     struct http_dial *d = mem_zalloc(sizeof(*d));
-    const int fd = d != NULL ? l->client->opt.open(l->client->opt.arg) : UV_ENOMEM;
+    const int fd = l->client->opt.open(l->client->opt.arg);
     if (fd < 0) {
         mem_free(d);
         l->broken_rc = fd;
@@ -241,7 +237,7 @@ void http_dial_start(struct http_link *l)
     if (is_unusable || opt->open != NULL) {
         l->state = HTTP_LINK_CONNECT;
         l->later.fn = is_unusable ? refuse_proxy_later : open_later;
-        (void)http_client_due(l->client, &l->later, 0); /* if this fails, the connect times out */
+        http_client_due(l->client, &l->later, 0);
         return;
     }
     l->later.fn = dial_later;

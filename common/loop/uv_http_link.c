@@ -6,7 +6,6 @@
  *                                         v                                    v
  *                                       closing ──last close callback──> freed
  */
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -337,14 +336,11 @@ void http_link_dialed(struct http_link *l)
     }
 }
 
-int http_link_new(struct http_place *p, struct http_call *call)
+void http_link_new(struct http_place *p, struct http_call *call)
 {
     struct http_client *c = p->client;
     struct http_link *l = mem_zalloc(sizeof(*l));
-    if (l == NULL || http1_new(HTTP1_RESPONSE, &l->parser) != 0) {
-        mem_free(l);
-        return -ENOMEM;
-    }
+    l->parser = http1_new(HTTP1_RESPONSE);
     l->client = c;
     l->place = p;
     l->call = call;
@@ -365,13 +361,8 @@ int http_link_new(struct http_place *p, struct http_call *call)
     /* Refresh the loop's clock, so that earlier work in this iteration does not count against the
      * connect timeout. */
     loop_update_time(c->loop);
-    if (!http_client_due(c, &l->due, c->opt.connect_timeout_ms)) {
-        l->broken_rc = UV_ENOMEM; /* http_link_pump() reports the error */
-        http_link_kick(l);
-        return 0;
-    }
+    http_client_due(c, &l->due, c->opt.connect_timeout_ms);
     http_dial_start(l);
-    return 0;
 }
 
 void http_link_take(struct http_link *l, struct http_call *call)

@@ -22,9 +22,6 @@ struct http_req *http_req_new(struct http_conn *c)
         headers = req->headers;
     } else {
         req = mem_alloc(sizeof(*req));
-        if (req == NULL) {
-            return NULL;
-        }
     }
     memset(req, 0, sizeof(*req));
     list_init(&req->pool_link);

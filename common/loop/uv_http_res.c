@@ -74,7 +74,7 @@ static bool status_bodyless(int status)
     return status == 204 || status == 304;
 }
 
-/* Builds the response's head in server->out. length is UINT64_MAX for a stream. If memory runs out,
+/* Builds the response's head in server->out. length is UINT64_MAX for a stream. If it is too long,
  * closes the connection and returns false. */
 static bool res_head(struct http_req *req, int status, const char *type, uint64_t length)
 {
@@ -334,10 +334,6 @@ void http_res_send_file(struct http_req *req, int status, const char *type, int 
                                                             .length = length,
                                                             .ops = &ops,
                                                             .arg = c });
-    if (req->file == NULL) {
-        http_conn_break(c);
-        return;
-    }
     req->ended = true;
     http_res_flow_file(req);
     http_conn_kick(c);

@@ -171,14 +171,10 @@ static void conn_refuse(struct http_conn *c)
     http_res_problem(c, 503, "too many connections");
 }
 
-/* Takes ownership of an accepted socket. Without memory, it closes the socket. */
+/* Takes ownership of an accepted socket. */
 static void add_connection(struct http_server *s, int fd)
 {
     struct http_conn *c = mem_zalloc(sizeof(*c));
-    if (c == NULL) {
-        loop_close_fd(s->loop, fd);
-        return;
-    }
     c->server = s;
     list_init(&c->wait_link);
     list_init(&c->kick_link);
@@ -202,10 +198,10 @@ static void add_connection(struct http_server *s, int fd)
 int http_server_connect(struct http_server *s)
 {
     uv_os_sock_t pair[2];
-    struct http_conn *c = s->closing ? NULL : mem_zalloc(sizeof(*c));
-    if (c == NULL) {
-        return s->closing ? -ECONNREFUSED : -ENOMEM;
+    if (s->closing) {
+        return -ECONNREFUSED;
     }
+    struct http_conn *c = mem_zalloc(sizeof(*c));
     int rc = uv_socketpair(SOCK_STREAM, 0, pair, UV_NONBLOCK_PIPE, UV_NONBLOCK_PIPE);
     if (rc != 0) {
         mem_free(c);
@@ -402,13 +398,6 @@ int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options 
     char *plain = opt->tls != NULL ? mem_alloc(HTTP_READ_BUF + TLS_RECORD_MAX) : NULL;
     bool small = opt->connections_max != 0 && opt->connections_max <= HTTP_SERVER_SMALL;
     char *rbuf = small ? NULL : mem_alloc(HTTP_READ_BUF);
-    if (s == NULL || (opt->tls != NULL && plain == NULL) || (!small && rbuf == NULL)) {
-        loop_close_fd(loop, fd);
-        mem_free(s);
-        mem_free(plain);
-        mem_free(rbuf);
-        return err_set(e, -ENOMEM, "cannot start HTTP server");
-    }
     s->loop = loop;
     s->listen_fd = -1;
     s->plain = plain;

@@ -17,7 +17,7 @@ void http_tunnel_begin(struct http_link *l)
     outbound_authorization_write(&head, p->proxy);
     l->state = HTTP_LINK_TUNNEL;
     if (buf_adds(&head, "\r\n") != 0) {
-        http_link_lost(l, -ENOMEM, "out of memory for a connection to %s", p->host);
+        http_link_lost(l, -ENOBUFS, "the request to the proxy for %s is too large", p->host);
         return;
     }
     const uv_buf_t iov = loop_buf(head.data, head.len);

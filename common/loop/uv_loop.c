@@ -285,9 +285,6 @@ int loop_write(uv_stream_t *s, const uv_buf_t *iov, unsigned n, loop_written_fn 
         return 0;
     }
     struct loop_rest *r = mem_alloc(sizeof(*r) + total - sent);
-    if (r == NULL) {
-        return UV_ENOMEM;
-    }
     r->done = done;
     r->arg = arg;
     uv_buf_t rest = { .base = r->data, .len = 0 };

@@ -106,9 +106,6 @@ struct scope *scope_new(struct scope *parent)
 {
     struct scope *s = mem_alloc(sizeof *s);
 
-    if (s == NULL) {
-        return NULL;
-    }
     init(s, parent->owner, parent);
     scope_hold(parent);
     if (parent->ended && !parent->stopped) {
@@ -180,11 +177,9 @@ void scope_drop(struct scope *s)
 
 void *scope_alloc(struct scope *s, size_t size, scope_fn *release)
 {
-    struct block *b = size <= SIZE_MAX - sizeof *b ? mem_zalloc(sizeof *b + size) : NULL;
+    REQUIRE(size <= SIZE_MAX - sizeof(struct block));
+    struct block *b = mem_zalloc(sizeof *b + size);
 
-    if (b == NULL) {
-        return NULL;
-    }
     b->magic = BLOCK_MAGIC;
     b->scope = s;
     b->release = release;
@@ -197,13 +192,7 @@ void *scope_alloc(struct scope *s, size_t size, scope_fn *release)
 
 void *scope_open(struct scope *parent, size_t size, scope_fn *release)
 {
-    struct scope *s = scope_new(parent);
-    void *p = s != NULL ? scope_alloc(s, size, release) : NULL;
-
-    if (p == NULL) {
-        (void)scope_end(s);
-    }
-    return p;
+    return scope_alloc(scope_new(parent), size, release);
 }
 
 struct scope *scope_of(const void *p)

@@ -60,9 +60,6 @@ static int ticket_came(SSL *ssl, SSL_SESSION *session)
     struct tls_ticket *t = ticket_of(c, s->key);
     if (t == NULL) {
         t = mem_zalloc(sizeof(*t));
-        if (t == NULL) {
-            return 0;
-        }
         (void)snprintf(t->key, sizeof(t->key), "%s", s->key);
         c->tickets_len++;
     } else {
@@ -350,9 +347,6 @@ static void apply_date_rule(struct tls_context *c)
 int tls_context_new(const struct tls_config *config, struct tls_context **ret, struct err *e)
 {
     struct tls_context *c = mem_zalloc(sizeof(*c));
-    if (c == NULL) {
-        return err_set(e, -ENOMEM, "cannot create a TLS context");
-    }
     c->refs = 1;
     c->server = config->server;
     list_init(&c->tickets);

@@ -97,9 +97,6 @@ static int session_failed(struct tls_session *s, struct err *e)
     ERR_clear_error();
     s->failed = true;
     s->context->stats.failed_total++;
-    if (s->out != NULL && buf_error(s->out) == -ENOMEM) {
-        return err_set(e, -ENOMEM, "TLS");
-    }
     if (refusal && verify != X509_V_OK) {
         return err_say(e, -EACCES, "its certificate is refused: %s",
                        X509_verify_cert_error_string(verify));
@@ -118,7 +115,7 @@ static int session_new(struct tls_context *c, struct tls_session **ret, struct e
     struct tls_session *s = mem_zalloc(sizeof(*s));
     BIO *bio = BIO_new(c->bio);
     SSL *ssl = SSL_new(c->ssl);
-    if (s == NULL || bio == NULL || ssl == NULL) {
+    if (bio == NULL || ssl == NULL) {
         mem_free(s);
         (void)BIO_free(bio);
         SSL_free(ssl);

@@ -10,15 +10,11 @@
 #include "common/mem.h"
 #include "common/sys/sys_fd.h"
 
-int body_of_bytes(struct str bytes, struct body *ret)
+void body_of_bytes(struct str bytes, struct body *ret)
 {
     char *p = bytes.n != 0 ? mem_dup(bytes.p, bytes.n) : NULL;
 
-    if (bytes.n != 0 && p == NULL) {
-        return -ENOMEM;
-    }
     *ret = (struct body){ .form = BODY_MEMORY, .p = p, .n = bytes.n };
-    return 0;
 }
 
 int body_of_file(int dirfd, const char *path, struct body *ret)

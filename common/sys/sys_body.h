@@ -24,8 +24,8 @@ struct body {
     size_t n;
 };
 
-/* Makes a body from a copy of the bytes. Returns 0 or -ENOMEM. */
-int body_of_bytes(struct str bytes, struct body *ret);
+/* Makes a body from a copy of the bytes. */
+void body_of_bytes(struct str bytes, struct body *ret);
 /* Opens a regular file as a body, without following a symbolic link. The file may still grow.
  * Returns 0 or -Exxx. */
 int body_of_file(int dirfd, const char *path, struct body *ret);

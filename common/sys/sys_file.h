@@ -30,7 +30,7 @@ int sys_open_beneath(int dirfd, const char *path, int flags, mode_t mode, unsign
 int sys_open_dir(int dirfd, const char *path, bool path_only);
 
 /* Appends the whole file to out. At most max bytes: more is -EFBIG. Files of /proc and /sys are
- * fine. -ENOMEM, -ENOBUFS (out's own limit), -Exxx. */
+ * fine. -ENOBUFS (out's own limit), -Exxx. */
 int sys_read_file(int dirfd, const char *name, size_t max, struct buf *out, struct err *e);
 /* Reads a small file (kernel files as a rule) into dst with a NUL and without the trailing newline:
  * its length or -Exxx (-EFBIG: does not fit). */

@@ -4,7 +4,7 @@
 
 #include "common/keyring.h"
 
-/* Creates a certificate authority that is valid at any time. Returns 0, -EINVAL or -ENOMEM. */
+/* Creates a certificate authority that is valid at any time. Returns 0 or -EINVAL. */
 int sys_keyring_authority(struct keyring_authority *ret, struct err *e);
 /* Creates version 1 of a keyring, with new random keys. */
 int sys_keyring_new(struct keyring *ret, struct err *e);

@@ -36,15 +36,11 @@ static void files_release(struct files *f)
 
 #define AUTO_FILES __attribute__((cleanup(files_release)))
 
-static int files_add(struct files *f, const char *path, struct err *e)
+static void files_add(struct files *f, const char *path)
 {
     char *copy = mem_strdup(path);
-    if (copy == NULL) {
-        return err_set(e, -ENOMEM, "cannot read '%s'", path);
-    }
     buf_init(&f->texts[f->len], CONF_FILE_MAX);
     f->paths[f->len++] = copy;
-    return 0;
 }
 
 /* --- finding the files --- */
@@ -95,9 +91,8 @@ static int open_in(int root, const char *path, int flags)
 static int list_entries(DIR *dir, const char *dir_path, struct files *f, struct err *e)
 {
     char path[PATH_MAX];
-    int r = 0;
 
-    while (r == 0) {
+    while (true) {
         errno = 0;
         const struct dirent *entry = readdir(dir);
         if (entry == NULL) {
@@ -110,11 +105,12 @@ static int list_entries(DIR *dir, const char *dir_path, struct files *f, struct 
             return err_say(e, -EINVAL, "'%s' holds more than %d *.conf files: merge some of them",
                            dir_path, SYS_SETTINGS_CONF_D_MAX);
         }
-        r = snprintf(path, sizeof path, "%s/%s", dir_path, entry->d_name) < PATH_MAX
-                ? files_add(f, path, e)
-                : err_set(e, -ENAMETOOLONG, "cannot open '%s' in '%s'", entry->d_name, dir_path);
+        if (snprintf(path, sizeof path, "%s/%s", dir_path, entry->d_name) >= PATH_MAX) {
+            return err_set(e, -ENAMETOOLONG, "cannot open '%s' in '%s'", entry->d_name, dir_path);
+        }
+        files_add(f, path);
     }
-    return r;
+    return 0;
 }
 
 static int path_order(const void *a, const void *b)
@@ -224,13 +220,11 @@ void sys_settings_upgrade_file(const char *path)
 
 static int files_read(int root, const char *path, struct files *f, struct err *e)
 {
-    int r = files_add(f, path, e);
+    files_add(f, path);
 
-    if (r == 0) {
-        /* The file that a user names may be a pipe, as in "agent config check /dev/stdin". */
-        r = root == AT_FDCWD ? sys_read_file(AT_FDCWD, path, CONF_FILE_MAX, &f->texts[0], e)
+    /* The file that a user names may be a pipe, as in "agent config check /dev/stdin". */
+    int r = root == AT_FDCWD ? sys_read_file(AT_FDCWD, path, CONF_FILE_MAX, &f->texts[0], e)
                              : read_regular(root, path, &f->texts[0], e);
-    }
     if (r == 0) {
         r = list_conf_d(root, path, f, e);
     }
@@ -256,8 +250,8 @@ int sys_settings_read(int root, const char *path, const char *const *overrides,
     const char *variable = getenv(SETTINGS_JOIN_VARIABLE);
     const char *role = getenv(SYS_SETTINGS_ROLE_VARIABLE);
     size_t len = 0;
-    if (r != 0 || all == NULL) {
-        return r != 0 ? r : err_set(e, -ENOMEM, "cannot read the settings");
+    if (r != 0) {
+        return r;
     }
     if (variable != NULL && variable[0] != '\0') {
         if (buf_addf(&join, "--cluster.join=%s", variable) != 0) {
@@ -282,9 +276,6 @@ int sys_settings_load(const char *path, const char *const *overrides, size_t ove
                       struct settings *ret, struct err *e)
 {
     AUTO_MEM struct settings *s = mem_alloc(sizeof *s);
-    if (s == NULL) {
-        return err_set(e, -ENOMEM, "cannot read '%s'", path != NULL ? path : "");
-    }
     int r = sys_settings_read(AT_FDCWD, path, overrides, overrides_len, s, e);
     if (r != 0) {
         return r;

@@ -64,11 +64,7 @@ static int tree_push(struct tree *t, int fd, const char *name)
     }
     if (t->depth == t->cap) {
         size_t cap = t->cap != 0 ? t->cap * 2 : 16;
-        struct level *levels = mem_realloc(t->levels, cap * sizeof *levels);
-        if (levels == NULL) {
-            return -ENOMEM;
-        }
-        t->levels = levels;
+        t->levels = mem_realloc(t->levels, cap * sizeof *t->levels);
         t->cap = cap;
     }
     struct level *l = &t->levels[t->depth];

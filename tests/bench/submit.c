@@ -247,7 +247,7 @@ static void conn_start(struct bench *b, struct conn *c, const struct sockaddr *a
     c->connect.data = c;
     buf_init(&c->body, 1 << 20);
     buf_init(&c->cipher, 1 << 20);
-    INSIST(http1_new(HTTP1_RESPONSE, &c->parser) == 0);
+    c->parser = http1_new(HTTP1_RESPONSE);
     INSIST(uv_tcp_init(&b->loop, &c->tcp) == 0);
     INSIST(uv_tcp_connect(&c->connect, &c->tcp, addr, on_connect) == 0);
 }

@@ -19,7 +19,8 @@ static void as_bytes(const struct egress_net *net)
     struct cur c;
     sandbox_egress_encode(&g, &b);
     cur_init(&c, b.data, b.len);
-    INSIST(sandbox_egress_decode(&c, &again) == 0 && cur_done(&c));
+    sandbox_egress_decode(&c, &again);
+    INSIST(cur_done(&c));
     INSIST(sandbox_egress_check(&again, NULL) == 0 && again.nets_len == 1);
     INSIST(memcmp(again.nets[0].addr, net->addr, 16) == 0);
     union {
@@ -34,7 +35,8 @@ static void from_outside(const uint8_t *data, size_t size)
     struct sandbox_egress g = { .limited = false };
     struct cur c;
     cur_init(&c, data, size);
-    if (sandbox_egress_decode(&c, &g) == 0 && cur_ok(&c)) {
+    sandbox_egress_decode(&c, &g);
+    if (cur_ok(&c)) {
         (void)sandbox_egress_check(&g, NULL);
     }
     union {

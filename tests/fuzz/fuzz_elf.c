@@ -59,11 +59,10 @@ static void check_image(const uint8_t *data, size_t size)
     (void)buf_adds(&upper, head);
     (void)buf_add(&upper, data + half, size - half);
     const struct str layers[] = { buf_str(&lower), buf_str(&upper) };
-    if (image_programs_find(layers, 2, &config, 1, 2, &p) == 0) {
-        INSIST(p.isa <= 4 && p.programs_len <= IMAGE_PROGRAMS_MAX);
-        INSIST(p.known || (p.isa == 0 && p.features == IMAGE_FEATURES_ALL));
-        INSIST(image_programs_isa(&p, STR("x")) <= 4);
-    }
+    image_programs_find(layers, 2, &config, 1, 2, &p);
+    INSIST(p.isa <= 4 && p.programs_len <= IMAGE_PROGRAMS_MAX);
+    INSIST(p.known || (p.isa == 0 && p.features == IMAGE_FEATURES_ALL));
+    INSIST(image_programs_isa(&p, STR("x")) <= 4);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

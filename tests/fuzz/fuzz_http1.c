@@ -86,9 +86,8 @@ static void tell(const struct http1_options *opt, const char *p, size_t n, unsig
     struct http1 *h = NULL;
     struct err e;
     bool alive = true;
-    if (http1_new((mode & 1) != 0 ? HTTP1_RESPONSE : HTTP1_REQUEST, &h) != 0) {
-        abort();
-    }
+    h = http1_new((mode & 1) != 0 ? HTTP1_RESPONSE : HTTP1_REQUEST);
+
     http1_set_options(h, opt);
     if ((mode & 2) != 0) {
         http1_expect_no_body(h);

@@ -31,9 +31,9 @@ static void head_check(struct str head, uint64_t length)
     struct str body;
     size_t used = 0;
 
-    if (http1_new(HTTP1_REQUEST, &h) == 0 &&
-        (http1_feed(h, head.p, head.n, &used, &body, NULL) != HTTP1_HEAD || used != head.n ||
-         http1_head(h)->length != length)) {
+    h = http1_new(HTTP1_REQUEST);
+    if (http1_feed(h, head.p, head.n, &used, &body, NULL) != HTTP1_HEAD || used != head.n ||
+        http1_head(h)->length != length) {
         abort();
     }
     http1_free(h);

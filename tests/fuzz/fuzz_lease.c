@@ -18,7 +18,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct cur c;
     uint32_t to;
 
-    if (lease_new(&cfg, &l) != 0 || lease_set_members(l, members, 2) != 0) {
+    l = lease_new(&cfg);
+    if (lease_set_members(l, members, 2) != 0) {
         abort();
     }
     lease_set_ready_to_report(l, true);

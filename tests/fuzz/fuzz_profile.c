@@ -45,9 +45,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
     struct str name = { "", 0 };
     struct route_candidate c = { .node = STR("x"), .class_id = STR("c"), .slots = 1 };
 
-    if (route_learn_new(&cfg, &l) != 0) {
-        return 0;
-    }
+    l = route_learn_new(&cfg);
+
     /* Rows: one byte of length of the key, the key, two bytes of length, the value. */
     while (rest.n > 3) {
         size_t key_n = (uint8_t)rest.p[0];

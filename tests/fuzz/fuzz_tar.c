@@ -40,11 +40,10 @@ static void trace_data(struct buf *out, uint64_t *expected, uint64_t at, struct 
 /* One line for each entry, and the content as bytes. 0 or the reader's error. */
 static int read_ours(const uint8_t *p, size_t n, size_t step, struct buf *out)
 {
-    struct image_tar AUTO_IMAGE_TAR *t = NULL;
+    struct image_tar AUTO_IMAGE_TAR *t = image_tar_new();
     size_t at = 0;
     uint64_t expected = 0;
-    int r = image_tar_new(&t);
-    INSIST(r == 0);
+    int r = 0;
     while (at < n) {
         size_t piece = n - at < step ? n - at : step;
         size_t used = 0;

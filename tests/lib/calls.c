@@ -114,7 +114,7 @@ static void start(struct calls *w, const struct http_client_options *opt, bool s
         assert_int_equal(listen(w->listener, 64), 0);
     }
     assert_int_equal(loop_init(&w->loop, &w->peer.loop), 0);
-    assert_int_equal(http_client_start(&w->loop, opt, &w->client, &e), 0);
+    w->client = http_client_start(&w->loop, opt);
 }
 
 void calls_start(struct calls *w, const struct http_client_options *opt, bool serve)

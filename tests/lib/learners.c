@@ -12,9 +12,8 @@ struct route_learn *learners_new(const char *node, const char *class_id, uint8_t
     const struct route_learn_config cfg = {
         .node = node, .class_id = class_id, .features = features_of(bits), .k0 = 1, .k1 = 2
     };
-    struct route_learn *l = NULL;
+    struct route_learn *l = route_learn_new(&cfg);
 
-    INSIST(route_learn_new(&cfg, &l) == 0);
     return l;
 }
 

@@ -16,14 +16,14 @@ struct runs_case *runs_case_new(unsigned slots, uint64_t settle_ms)
 
     assert_non_null(c);
     c->now_ms = 5000;
-    assert_int_equal(capacity_new("n1", 2, 3, &c->room), 0);
+    c->room = capacity_new("n1", 2, 3);
     const struct runs_core_config cfg = {
         .jobs = { .max_queued = 1000, .seed = 1, .k0 = 2, .k1 = 3 },
         .capacity = c->room,
         .settle_ms = settle_ms,
         .scale_horizon_ms = RUNS_CASE_HORIZON_MS,
     };
-    assert_int_equal(runs_core_new(&cfg, &c->core), 0);
+    c->core = runs_core_new(&cfg);
     capacity_set(c->room,
                  &(struct facts_size){ .slots = slots, .memory_bytes = 1000, .cpu_milli = 2000 },
                  &own, 1);

@@ -371,7 +371,7 @@ static struct sharing_group *add_group(struct sharing_world *w, struct sharing_s
     INSIST(g->job < JOBS_MAX);
     w->jobs_len += g->job == w->jobs_len;
     w->jobs[g->job] = s.job->name;
-    INSIST(progress_init(&g->progress, s.runs, &(struct batch_rules){ .concurrency = 0 }) == 0);
+    progress_init(&g->progress, s.runs, &(struct batch_rules){ .concurrency = 0 });
     rng_init(&times, w->cluster.seed + g->job);
     for (unsigned i = 0; i < s.runs; i++) {
         add_task(w, g, i, 0.9 + 0.2 * rng_unit(s.is_batch ? &times : &w->rng));
@@ -862,13 +862,14 @@ static void init_node(struct sharing_world *w, unsigned i)
     init_timer(n, &n->core_timer, on_core_timer);
     init_timer(n, &n->cpu_timer, on_cpu_timer);
     init_timer(n, &n->tick_timer, on_tick);
-    INSIST(capacity_new(n->name, 2, 3, &n->capacity) == 0);
+    n->capacity = capacity_new(n->name, 2, 3);
     capacity_set(n->capacity, &size, node_facts, n->facts_len);
     const struct route_learn_config learn = { .node = n->name, .class_id = "same" };
     const struct runs_core_config core = {
         .jobs = { .max_queued = 100000, .seed = rng_u64(&w->rng) }, .capacity = n->capacity
     };
-    INSIST(route_learn_new(&learn, &n->learn) == 0 && runs_core_new(&core, &n->core) == 0);
+    n->learn = route_learn_new(&learn);
+    n->core = runs_core_new(&core);
     runs_core_set_run_time_model(n->core, n->learn);
 }
 

@@ -96,7 +96,7 @@ static void answered(struct virtual_event *ev)
     }
 }
 
-static int answer(void *store, const struct answer *what)
+static void answer(void *store, const struct answer *what)
 {
     struct answer *a = mem_dup(what, sizeof *what);
 
@@ -104,7 +104,6 @@ static int answer(void *store, const struct answer *what)
     a->store = store;
     scope_hold(a->scope);
     virtual_in(&a->ev, store, ANSWER_US, answered);
-    return 0;
 }
 
 /* ---- the store: a host stands for its image store, puller and fetcher ---- */
@@ -120,10 +119,10 @@ void image_store_reload(struct image_store *s, const struct image_store_options 
 {
 }
 
-int image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
-                        image_resolve_fn *fn, void *arg)
+void image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                         image_resolve_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .resolved = fn, .arg = arg, .scope = scope });
+    answer(s, &(struct answer){ .resolved = fn, .arg = arg, .scope = scope });
 }
 
 struct image_resolved *image_resolved_free(struct image_resolved *r)
@@ -162,55 +161,54 @@ void image_store_unpin(struct image_store *s, const struct digest *d)
 {
 }
 
-int image_store_protect(struct image_store *s, const struct digest *digests, size_t len)
+void image_store_protect(struct image_store *s, const struct digest *digests, size_t len)
 {
-    return 0;
 }
 
-int image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
+void image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .held = fn, .arg = arg, .scope = scope });
+    answer(s, &(struct answer){ .held = fn, .arg = arg, .scope = scope });
 }
 
-int image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
+void image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .listed = fn, .arg = arg, .scope = scope });
+    answer(s, &(struct answer){ .listed = fn, .arg = arg, .scope = scope });
 }
 
-int image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
-                     void *arg)
-{
-    return image_store_list(s, scope, fn, arg);
-}
-
-int image_store_retag(struct image_store *s, struct scope *scope,
-                      const struct image_tag_change *changes, size_t len, image_done_fn *fn,
+void image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
                       void *arg)
 {
-    return -ESHUTDOWN; /* it has no tags, so the table has none either */
+    image_store_list(s, scope, fn, arg);
 }
 
-int image_store_base(struct image_store *s, struct scope *scope,
-                     const struct image_base_request *request, image_base_fn *fn, void *arg)
+void image_store_retag(struct image_store *s, struct scope *scope,
+                       const struct image_tag_change *changes, size_t len, image_done_fn *fn,
+                       void *arg)
 {
-    return -ESHUTDOWN; /* no virtual client pushes a folder */
+    REQUIRE(false); /* it has no tags, so the table has none either */
 }
 
-int image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
-                       image_pruned_fn *fn, void *arg)
+void image_store_base(struct image_store *s, struct scope *scope,
+                      const struct image_base_request *request, image_base_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .pruned = fn, .arg = arg, .scope = scope });
+    REQUIRE(false); /* no virtual client pushes a folder */
 }
 
-int image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg)
+void image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                        image_pruned_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .pruned = fn, .arg = arg, .scope = scope });
+    answer(s, &(struct answer){ .pruned = fn, .arg = arg, .scope = scope });
 }
 
-int image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
-                         void *arg)
+void image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg)
 {
-    return answer(s, &(struct answer){ .layers = fn, .arg = arg, .scope = scope });
+    answer(s, &(struct answer){ .pruned = fn, .arg = arg, .scope = scope });
+}
+
+void image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
+                          void *arg)
+{
+    answer(s, &(struct answer){ .layers = fn, .arg = arg, .scope = scope });
 }
 
 void image_store_stats(struct image_store *s, struct image_store_stats *ret)
@@ -236,12 +234,11 @@ void virtual_image_note(int data_dir)
 
 /* ---- nothing is ever fetched ---- */
 
-int image_fetcher_new(struct loop *l, struct image_store *store, struct http_client *client,
-                      const struct image_fetcher_options *opt, struct image_fetcher **ret,
-                      struct err *e)
+struct image_fetcher *image_fetcher_new(struct loop *l, struct image_store *store,
+                                        struct http_client *client,
+                                        const struct image_fetcher_options *opt)
 {
-    *ret = (void *)virtual_host_of(l);
-    return 0;
+    return (void *)virtual_host_of(l);
 }
 
 int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request *req,

@@ -612,11 +612,10 @@ int sandbox_client_ping(struct sandbox_client *c)
 
 /* ---- no run is on network nat ---- */
 
-int sandbox_dns_start(struct loop *l, struct sandbox_client *client, const char *resolvers,
-                      struct sandbox_dns **ret, struct err *e)
+struct sandbox_dns *sandbox_dns_start(struct loop *l, struct sandbox_client *client,
+                                      const char *resolvers)
 {
-    *ret = (void *)client;
-    return 0;
+    return (void *)client;
 }
 
 void sandbox_dns_close(struct sandbox_dns *d, void (*on_closed)(void *arg), void *arg)

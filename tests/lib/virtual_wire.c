@@ -439,16 +439,14 @@ static void travels(struct virtual_event *ev)
 
 /* ---- the header's functions ---- */
 
-int http_client_start(struct loop *loop, const struct http_client_options *opt,
-                      struct http_client **ret, struct err *e)
+struct http_client *http_client_start(struct loop *loop, const struct http_client_options *opt)
 {
     struct http_client *c = mem_zalloc(sizeof *c);
 
     INSIST(c != NULL);
     c->host = virtual_host_of(loop);
     list_init(&c->calls);
-    *ret = c;
-    return 0;
+    return c;
 }
 
 static void client_closes(struct virtual_event *ev)

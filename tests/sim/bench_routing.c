@@ -285,7 +285,7 @@ static void decision_time(void)
     double least = INFINITY;
 
     rng_init(&rng, 1);
-    INSIST(route_learn_new(&cfg, &l) == 0);
+    l = route_learn_new(&cfg);
     for (size_t i = 0; i < NODES; i++) {
         (void)snprintf(name[i], sizeof name[i], "n%zu", i);
         (void)snprintf(class_id[i % CLASSES], sizeof class_id[0], "class%zu", i % CLASSES);

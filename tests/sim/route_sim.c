@@ -529,7 +529,7 @@ void rsim_set_machine(struct rsim *s, unsigned node, unsigned processors,
     n->processors = processors;
     n->features = features;
     route_learn_free(n->learn);
-    INSIST(route_learn_new(&cfg, &n->learn) == 0);
+    n->learn = route_learn_new(&cfg);
     route_learn_set_nodes(n->learn, s->nodes);
 }
 

@@ -13,7 +13,7 @@ void rsim_memory_init(struct rsim_memory *m)
     const struct route_learn_config cfg = { .node = "n", .class_id = "c" };
 
     *m = (struct rsim_memory){ .runs = 0 };
-    INSIST(route_learn_new(&cfg, &m->learn) == 0);
+    m->learn = route_learn_new(&cfg);
 }
 
 void rsim_memory_release(struct rsim_memory *m)

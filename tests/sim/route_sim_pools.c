@@ -349,7 +349,7 @@ static void replace_runners(struct world *w, const struct route_scale_args *scal
             }
         }
     }
-    INSIST(route_replacer_step(&w->replacer, &args, pools, machines) == 0);
+    route_replacer_step(&w->replacer, &args, pools, machines);
     for (size_t i = 0; i < scale->machines_len; i++) {
         w->machine[i].is_replaced = machines[i].is_replaced;
     }
@@ -392,7 +392,7 @@ static void scale_by_product(struct world *w)
     }
     replace_runners(w, &args, pools, machines);
     const struct route_scale_result result = { verdicts, is_surplus, fits_nowhere };
-    INSIST(route_scale_decide(&args, &result) == 0);
+    route_scale_decide(&args, &result);
     for (size_t i = 0; i < args.machines_len; i++) {
         w->machine[i].is_surplus = is_surplus[i];
     }

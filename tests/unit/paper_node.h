@@ -415,17 +415,15 @@ void learn_profiles_json(struct node *node, struct str wanted, bool classes, str
     json_w_end(w);
 }
 
-int runs_get_peak_hour_load(struct node *node, double *ret)
+void runs_get_peak_hour_load(struct node *node, double *ret)
 {
     *ret = 0;
-    return 0;
 }
 
-int learn_advice_json(struct node *node, double peak_runs, struct json_w *w)
+void learn_advice_json(struct node *node, double peak_runs, struct json_w *w)
 {
     json_w_obj(w);
     json_w_end(w);
-    return 0;
 }
 
 bool learn_profile_json(struct node *node, struct str job, struct json_w *w)

@@ -10,9 +10,8 @@
 static inline struct lease *permits_new(uint64_t now_ms)
 {
     const struct lease_config cfg = { .self = 1, .lease_ms = 60000, .boot = 7, .k0 = 1, .k1 = 2 };
-    struct lease *l = NULL;
+    struct lease *l = lease_new(&cfg);
 
-    assert_int_equal(lease_new(&cfg, &l), 0);
     lease_tick(l, now_ms);
     lease_set_ready_to_report(l, true);
     return l;
@@ -27,11 +26,12 @@ static inline void permits_take(struct lease *l, const struct job_effect *fx,
     };
 
     if (fx->permit == JOB_PERMIT_ASK) {
-        assert_int_equal(lease_request_permit(l, &use, fx->rank, fx->yields ? LEASE_YIELDS : 0), 0);
+        lease_request_permit(l, &use, fx->rank, fx->yields ? LEASE_YIELDS : 0);
     } else if (fx->permit == JOB_PERMIT_HOLD || fx->permit == JOB_PERMIT_STARTED) {
-        assert_int_equal(lease_hold_permit_for_active_attempt(l, &use), 0);
-        assert_int_equal(
-            fx->permit == JOB_PERMIT_STARTED ? lease_record_attempt_start(l, &use, 0) : 0, 0);
+        lease_hold_permit_for_active_attempt(l, &use);
+        if (fx->permit == JOB_PERMIT_STARTED) {
+            lease_record_attempt_start(l, &use, 0);
+        }
     } else {
         lease_release_permit(l, use.id, fx->permit == JOB_PERMIT_ENDED);
     }

@@ -85,8 +85,7 @@ static const struct json *advise(struct lab *lab, const struct route_advice_job 
     struct route_advice *a = NULL;
     struct json_w w;
 
-    assert_int_equal(
-        route_advice_new(lab->learn[0], lab->nodes, lab->nodes_len, lab->peak_runs, &a), 0);
+    a = route_advice_new(lab->learn[0], lab->nodes, lab->nodes_len, lab->peak_runs);
     for (size_t i = 0; i < len; i++) {
         route_advice_add(a, &jobs[i]);
     }

@@ -55,7 +55,7 @@ static void start(struct paper *n)
         .node = &n->node, .listen_fd = fd, .registry = registry, .registry_arg = n
     };
     assert_int_equal(api_start(&opt, &n->api, &e), 0);
-    assert_int_equal(http_client_start(&n->loop, NULL, &n->http, &e), 0);
+    n->http = http_client_start(&n->loop, NULL);
 }
 
 /* From now on there is a peer, which is this node once more. */

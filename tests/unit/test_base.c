@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -56,24 +57,46 @@ TEST(err_names)
 
 /* --- mem --- */
 
-TEST(mem_faults_come_when_told)
+/* A size that no machine has, under an allocator that is told to return NULL for it. */
+static const volatile size_t too_many_bytes = SIZE_MAX / 4;
+
+const char *__asan_default_options(void);
+const char *__asan_default_options(void)
 {
-    mem_fail_after(1, 0);
-    void *a = mem_alloc(8);
-    void *b = mem_alloc(8);
-    void *c = mem_alloc(8);
-    assert_int_equal(mem_fail_count(), 2); /* one fault, then unarmed */
-    assert_non_null(a);
-    assert_null(b);
-    assert_non_null(c);
-    mem_fail_after(0, 1);
-    assert_null(mem_realloc(a, 100));
-    assert_null(mem_strdup("x"));
-    assert_int_equal(mem_fail_count(), 2);
-    mem_fail_after(-1, 0);
-    mem_free(a);
-    mem_free(c);
-    assert_null(mem_free(NULL));
+    return "allocator_may_return_null=1";
+}
+
+const char *__tsan_default_options(void);
+const char *__tsan_default_options(void)
+{
+    return __asan_default_options();
+}
+
+TEST(mem_ends_the_process_with_a_message)
+{
+    char said[4096] = "";
+    size_t len = 0;
+    int status;
+    int fds[2];
+
+    assert_null(mem_try_alloc(too_many_bytes));
+    assert_int_equal(pipe(fds), 0);
+    const pid_t pid = fork();
+    if (pid == 0) {
+        (void)prctl(PR_SET_DUMPABLE, 0);
+        (void)signal(SIGABRT, SIG_DFL);
+        (void)dup2(fds[1], STDERR_FILENO);
+        mem_free(mem_alloc(too_many_bytes));
+        _exit(0);
+    }
+    (void)close(fds[1]);
+    for (ssize_t n; (n = read(fds[0], said + len, sizeof said - 1 - len)) > 0;) {
+        len += (size_t)n;
+    }
+    (void)close(fds[0]);
+    assert_int_equal(waitpid(pid, &status, 0), pid);
+    assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGABRT);
+    assert_non_null(strstr(said, "out of memory: cannot allocate 4611686018427387903 bytes"));
 }
 
 TEST(mem_edges)
@@ -82,10 +105,6 @@ TEST(mem_edges)
     AUTO_MEM char *zero = mem_zalloc(0);
     AUTO_MEM char *text = mem_strndup("abcdef", 3);
     AUTO_MEM char *all = mem_strdup("xyz");
-    size_t many = SIZE_MAX / 2;
-    __asm__("" : "+r"(many)); /* hidden from the compiler, which would warn */
-    assert_null(mem_calloc(many, 3));
-    assert_null(mem_strndup("x", SIZE_MAX));
     assert_non_null(none);
     assert_non_null(zero);
     assert_string_equal(text, "abc");

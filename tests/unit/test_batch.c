@@ -93,7 +93,7 @@ TEST(as_many_as_may)
             .concurrency = rng_below(&rng, 2) == 0 ? 0 : 1 + (uint32_t)rng_below(&rng, 20),
             .stop_failed = rng_below(&rng, 2) == 0 ? 0 : 1 + (uint32_t)rng_below(&rng, 9),
         };
-        assert_int_equal(progress_init(&p, len, &rules), 0);
+        progress_init(&p, len, &rules);
         while (!progress_has_batch_ended(&p)) {
             p.stopped = p.stopped || progress_is_stop_rule_met(&p);
             for (uint32_t room = progress_count_free_run_slots(&p); room > 0; room--) {
@@ -133,7 +133,7 @@ TEST(what_failed_begins_again)
 {
     struct progress p;
 
-    assert_int_equal(progress_init(&p, 3, &(struct batch_rules){ 0 }), 0);
+    progress_init(&p, 3, &(struct batch_rules){ 0 });
     progress_set_run_state(&p, 0, RUN_SUCCEEDED);
     progress_set_run_state(&p, 2, RUN_SUCCEEDED);
     progress_set_run_state(&p, 1, PROGRESS_AGAIN);

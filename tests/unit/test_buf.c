@@ -87,9 +87,6 @@ TEST(huge_sizes_are_refused)
     assert_int_equal(buf_adds(&b, "abc"), 0);
     assert_null(buf_reserve(&b, SIZE_MAX - 3));
     assert_int_equal(buf_error(&b), -ENOBUFS);
-    buf_reset(&b);
-    assert_null(buf_reserve(&b, SIZE_MAX / 2)); /* no such memory */
-    assert_int_equal(buf_error(&b), -ENOMEM);
 }
 
 TEST(take_hands_over)
@@ -104,23 +101,4 @@ TEST(take_hands_over)
     mem_free(s);
     assert_int_equal(buf_adds(&b, "again"), 0);
     buf_release(&b);
-}
-
-TEST(no_memory_anywhere)
-{
-    long n = 0;
-    int r;
-    do {
-        AUTO_BUF struct buf b = BUF_INIT(100000);
-        mem_fail_after(n++, 1);
-        for (int i = 0; i < 200; i++) {
-            buf_adds(&b, "some text ");
-            buf_addf(&b, "%d", i);
-        }
-        r = buf_error(&b);
-        mem_fail_after(-1, 0);
-        assert_true(r == 0 || r == -ENOMEM);
-        assert_int_equal(strlen(buf_cstr(&b)), b.len);
-    } while (r != 0);
-    assert_true(n > 3);
 }

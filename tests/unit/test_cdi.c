@@ -10,7 +10,6 @@
 #include "agent/hardware/cdi_internal.h"
 #include "agent/hardware/sys_cdi.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 #include "tests/lib/cases.h"
 
@@ -614,30 +613,6 @@ CASE(too_many_names_devices_and_kinds_are_problems)
     problem_says(0, "a.yaml", "'kind' is longer than 63 bytes");
 }
 
-CASE(every_allocation_may_fail)
-{
-    AUTO_BUF struct buf want = BUF_INIT(1 << 20);
-
-    add(0, "a.yaml", seven_names);
-    add(0, "b.json", "{\"cdiVersion\":\"0.5.0\",\"kind\":\"a/b\",\"devices\":[{\"name\":\"x\"}]}");
-    add(0, "c.json", "{");
-    assert_int_equal(write_into(&want, NULL, "0", "1"), 0);
-    for (int forever = 0; forever < 2; forever++) {
-        for (long n = 0, made = 1; made >= n; n++) {
-            AUTO_BUF struct buf out = BUF_INIT(1 << 20);
-            mem_fail_after(n, forever);
-            int rc = write_into(&out, NULL, "0", "1");
-            made = mem_fail_count();
-            mem_fail_after(-1, 0);
-            if (rc != -ENOMEM) {
-                assert_int_equal(rc, 0);
-                assert_true(n > 20);
-                assert_string_equal(buf_cstr(&out), buf_cstr(&want));
-            }
-        }
-    }
-}
-
 /* ---- libraries ---- */
 
 #define LIBRARY(bits) \
@@ -707,13 +682,8 @@ static void put_file(const char *name, struct str text, mode_t mode)
 static void read_and_report(const char *dirs)
 {
     struct hardware_cdi *c = NULL;
-    int rc;
-    for (long n = 0; c == NULL; n++) {
-        mem_fail_after(n, 0);
-        rc = hardware_cdi_read(dirs, &c, NULL);
-        mem_fail_after(-1, 0);
-        assert_int_equal(rc, c != NULL ? 0 : -ENOMEM);
-    }
+
+    assert_int_equal(hardware_cdi_read(dirs, &c, NULL), 0);
     report(c, NULL, NULL);
     assert_null(hardware_cdi_free(c));
 }

@@ -3,7 +3,6 @@
 #include <string.h>
 
 #include "agent/cli/admin/cli_ca.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 static const char text[] =
@@ -75,18 +74,4 @@ TEST(refused)
         assert_null(list.items);
         buf_release(&two);
     }
-}
-
-TEST(no_memory)
-{
-    struct cli_ca_list list;
-    struct err e = { .code = 0 };
-    int rc = -ENOMEM;
-    for (long after = 0; rc == -ENOMEM; after++) {
-        mem_fail_after(after, 0);
-        rc = cli_ca_parse(str_of(text), &list, &e);
-        mem_fail_after(-1, 0);
-        assert_true(rc == 0 || (rc == -ENOMEM && list.items == NULL));
-    }
-    cli_ca_release(&list);
 }

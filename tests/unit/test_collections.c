@@ -7,7 +7,6 @@
 #include "common/insist.h"
 #include "common/list.h"
 #include "common/map.h"
-#include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
@@ -192,38 +191,4 @@ TEST(map_against_a_model)
         assert_ptr_equal(map_get(&m, str_of(items[i].key)), items[i].in ? &items[i] : NULL);
     }
     map_release(&m);
-}
-
-TEST(no_memory_anywhere)
-{
-    enum { N = 100 };
-    static struct item items[N];
-    long n = 0;
-    bool whole;
-    for (size_t i = 0; i < N; i++) {
-        (void)snprintf(items[i].key, sizeof items[i].key, "%zu", i);
-    }
-    do {
-        struct map m;
-        struct heap h;
-        map_init(&m, N, 3, 4);
-        heap_init(&h, N);
-        mem_fail_after(n++, 0);
-        whole = true;
-        for (size_t i = 0; i < N; i++) {
-            heap_node_init(&items[i].node);
-            int r = map_add(&m, str_of(items[i].key), &items[i]);
-            assert_true(r == 0 || r == -ENOMEM);
-            int q = heap_push(&h, &items[i].node, i);
-            assert_true(q == 0 || q == -ENOMEM);
-            whole = whole && r == 0 && q == 0;
-            /* What failed is not there; all others are. */
-            assert_ptr_equal(map_get(&m, str_of(items[i].key)), r == 0 ? &items[i] : NULL);
-            assert_int_equal(items[i].node.index == SIZE_MAX, q != 0);
-        }
-        mem_fail_after(-1, 0);
-        map_release(&m);
-        heap_release(&h);
-    } while (!whole);
-    assert_true(n > 5);
 }

@@ -6,7 +6,6 @@
 #include "common/conf.h"
 #include "common/conf_value.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/conf_text.h"
 
@@ -422,15 +421,13 @@ TEST(example)
     }
 }
 
-TEST(messages_need_no_memory)
+TEST(a_message_names_file_line_and_key)
 {
     struct object o;
     struct err e = { 0 };
 
     conf_defaults(&table, &o);
-    mem_fail_after(0, 1);
     const int r = conf_parse(&table, "t.conf", STR("[second]\nflag = x"), &o, NULL, &e);
-    mem_fail_after(-1, 0);
     assert_int_equal(r, -EINVAL);
     assert_non_null(strstr(err_text(&e), "t.conf:2: second.flag: 'x' is not allowed"));
 }

@@ -202,7 +202,7 @@ static struct json_doc *ask_advice(const struct fleet *f)
             .price_milli = (uint64_t)f->price[i % f->classes]
         };
     }
-    assert_int_equal(route_advice_new(f->learn, nodes, f->nodes, 0, &a), 0);
+    a = route_advice_new(f->learn, nodes, f->nodes, 0);
     for (size_t j = 0; j < f->jobs; j++) {
         route_advice_add(a, &(struct route_advice_job){ .name = str_of(names[j]) });
     }

@@ -116,12 +116,3 @@ TEST(secrets)
     assert_memory_equal(a, "\0\0\0", 4);
     mem_wipe(NULL, 0);
 }
-
-TEST(no_memory)
-{
-    struct digest_ctx *c = NULL;
-    mem_fail_after(0, 0);
-    assert_int_equal(digest_ctx_new(DIGEST_SHA256, &c), -ENOMEM);
-    mem_fail_after(-1, 0);
-    assert_null(c);
-}

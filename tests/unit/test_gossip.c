@@ -358,8 +358,7 @@ TEST_WITH_GOSSIP(stalls)
     assert_int_equal(gossip_counter(f->g, GOSSIP_C_STALLS), 1);
 }
 
-/* A verdict that finds no memory is passed later. */
-TEST_WITH_GOSSIP(verdicts_without_memory)
+TEST_WITH_GOSSIP(verdicts_that_are_due_together_all_pass)
 {
     struct fixture *f = *state;
     char name[8];
@@ -371,11 +370,7 @@ TEST_WITH_GOSSIP(verdicts_without_memory)
         against(f, GOSSIP_MSG_SUSPECT, name, 1, "x");
         heap_update(&f->g->suspicions, &f->g->sus[i]->node, f->now);
     }
-    mem_fail_after(0, 1);
-    int rc = step(f, (struct gossip_event){ .type = GOSSIP_EV_TICK });
-    mem_fail_after(-1, 0);
-    assert_int_equal(rc, -ENOMEM);
-    assert_in_range(gossip_count(f->g, GOSSIP_DEAD), 1, 11);
+    assert_int_equal(step(f, (struct gossip_event){ .type = GOSSIP_EV_TICK }), 0);
     for (unsigned s = 0; s < 12; s++) {
         gossip_heard(f->g); /* a node that hears nothing passes no verdicts */
         tick(f, 1000);
@@ -782,32 +777,4 @@ TEST(a_node_that_restarts_unnoticed_is_heard)
     sim_run(cluster_sim(c), 1000);
     assert_int_equal(cluster_events(c)->messages, before + 1);
     cluster_free(c);
-}
-
-/* Memory that fails at any place harms nobody: the core goes on, and is whole again later. */
-TEST(no_memory)
-{
-    for (long after = 0; after < 400; after += 1 + after / 16) {
-        void *s = NULL;
-        assert_int_equal(setup(&s), 0);
-        struct fixture *f = s;
-        AUTO_BUF struct buf b = BUF_INIT(4096);
-        struct gossip_msg m = alive_of("a", 1, &there);
-        gossip_msg_write(&b, GOSSIP_MSG_ALIVE, &m);
-        mem_fail_after(after, 1);
-        (void)step(f, (struct gossip_event){
-                          .type = GOSSIP_EV_PACKET, .from = there, .bytes = buf_str(&b) });
-        for (unsigned i = 0; i < 40; i++) {
-            f->now += 250;
-            (void)step(f, (struct gossip_event){ .type = GOSSIP_EV_TICK });
-        }
-        (void)step(f, (struct gossip_event){ .type = GOSSIP_EV_JOIN, .from = other });
-        (void)step(f, (struct gossip_event){ .type = GOSSIP_EV_LEAVE });
-        mem_fail_after(-1, 0);
-        tick(f, 10000);
-        /* its own word of leaving may be among what was lost */
-        assert_true(state_of(f, "me") == GOSSIP_ALIVE || state_of(f, "me") == GOSSIP_LEFT);
-        assert_true(f->g->left || !f->g->leaving);
-        (void)teardown(&s);
-    }
 }

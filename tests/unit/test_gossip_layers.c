@@ -56,12 +56,6 @@ TEST(keys)
     }
     k = NULL;
     assert_int_equal(gossip_keys_parse(buf_str(&many), &k, &e), -EINVAL);
-    for (int after = 0; after < 1; after++) {
-        mem_fail_after(after, 1);
-        int rc = gossip_keys_parse(STR(KEY16), &k, &e);
-        mem_fail_after(-1, 0);
-        assert_int_equal(rc, -ENOMEM);
-    }
 }
 
 /* A packet from a to b. */

@@ -287,24 +287,6 @@ TEST(lzw_bomb)
     assert_true(back.len <= 65536);
 }
 
-TEST(no_memory)
-{
-    AUTO_BUF struct buf b = BUF_INIT(4096);
-    for (int after = 0; after < 2; after++) {
-        mem_fail_after(after, 1);
-        int pack = gossip_lzw_pack(STR("abcabc"), &b);
-        mem_fail_after(-1, 0);
-        assert_int_equal(pack, -ENOMEM);
-        buf_release(&b);
-        uint8_t bytes[16];
-        mem_fail_after(after, 1);
-        int unpack = gossip_lzw_unpack(hex("00c3880908", bytes), 100, &b);
-        mem_fail_after(-1, 0);
-        assert_int_equal(unpack, -ENOMEM);
-        buf_release(&b);
-    }
-}
-
 TEST(crc)
 {
     assert_int_equal(gossip_crc32("123456789", 9), 0xCBF43926);

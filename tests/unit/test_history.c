@@ -66,9 +66,9 @@ TEST(a_bucket_over_midnight)
     assert_int_equal(history_create_summary(FIRST, FIRST, 5, &s), 0);
     assert_true(history_is_day_in_summary_range(s, DAY - 1) &&
                 !history_is_day_in_summary_range(s, DAY + 1));
-    assert_int_equal(history_add_day_to_summary(s, DAY - 1, &d), 0);
-    assert_int_equal(history_add_day_to_summary(s, DAY, &d), 0);
-    assert_int_equal(history_add_day_to_summary(s, DAY, &d), 0);
+    history_add_day_to_summary(s, DAY - 1, &d);
+    history_add_day_to_summary(s, DAY, &d);
+    history_add_day_to_summary(s, DAY, &d);
     json_w_init(&w, &text, false);
     history_write_summary_json(s, &w);
     assert_non_null(strstr(text.data, "\"2026-12-31T23:00:00.000000Z\",\"succeeded\":5774,"));
@@ -87,14 +87,14 @@ TEST(the_peak_is_of_the_busiest_hour_or_of_a_shorter_history)
     d.quarters[8].v[HISTORY_SLOTS] = 100;
     d.quarters[8].v[HISTORY_BUSY_MS] = 3600000;
     assert_int_equal(history_create_summary(FIRST, FIRST + HISTORY_QUARTERS, 1, &s), 0);
-    assert_int_equal(history_add_day_to_summary(s, DAY, &d), 0);
+    history_add_day_to_summary(s, DAY, &d);
     assert_int_equal(
         (int)history_get_peak_hour_load(s, began_us + minute_us, began_us + 3 * minute_us), 30);
     /* A later restart does not shorten the history. */
     const int64_t restart_us = began_us + 29 * minute_us;
     assert_int_equal((int)history_get_peak_hour_load(s, restart_us, restart_us + minute_us), 2);
     d.quarters[11] = d.quarters[12] = d.quarters[8];
-    assert_int_equal(history_add_day_to_summary(s, DAY, &d), 0);
+    history_add_day_to_summary(s, DAY, &d);
     assert_int_equal((int)history_get_peak_hour_load(s, restart_us, began_us + 600 * minute_us), 3);
     history_free_summary(s);
 }

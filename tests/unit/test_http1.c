@@ -70,7 +70,7 @@ static void transcript(const struct feeder *f, const char *p, size_t n, bool the
     struct err e = { 0 };
     bool over = false;
 
-    assert_int_equal(http1_new(f->side, &h), 0);
+    h = http1_new(f->side);
     http1_set_options(h, &f->opt);
     if (f->no_body) {
         http1_expect_no_body(h);
@@ -554,37 +554,23 @@ TEST(any_cut_gives_the_same)
     assert_true(failed > 500 && passed > 500); /* both kinds were there */
 }
 
-TEST(no_memory_anywhere)
+TEST(a_head_grows_over_two_feeds)
 {
     AUTO_BUF struct buf in = BUF_INIT(1 << 20);
-    long n = 0;
-    int r;
+    struct http1 *h = NULL;
+    size_t used;
+    struct str body;
+    struct err e;
+
     buf_adds(&in, GET);
     for (int i = 0; i < 90; i++) {
         buf_addf(&in, "Header-%d: some value that fills the buffer\r\n", i);
     }
     buf_adds(&in, "\r\n");
-    do {
-        struct http1 *h = NULL;
-        size_t used;
-        struct str body;
-        struct err e;
-        mem_fail_after(n++, 0);
-        r = http1_new(HTTP1_REQUEST, &h);
-        if (r == 0) {
-            r = http1_feed(h, in.data, 300, &used, &body, &e);
-            if (r >= 0) {
-                r = http1_feed(h, in.data + 300, in.len - 300, &used, &body, &e);
-            }
-        }
-        mem_fail_after(-1, 0);
-        assert_true(r == -ENOMEM || r == HTTP1_HEAD);
-        if (r == -ENOMEM && h != NULL) {
-            assert_int_equal(http1_status(h), 503);
-        }
-        http1_free(h);
-    } while (r != HTTP1_HEAD);
-    assert_true(n > 5);
+    h = http1_new(HTTP1_REQUEST);
+    assert_true(http1_feed(h, in.data, 300, &used, &body, &e) >= 0);
+    assert_int_equal(http1_feed(h, in.data + 300, in.len - 300, &used, &body, &e), HTTP1_HEAD);
+    http1_free(h);
 }
 
 TEST(looking_things_up)

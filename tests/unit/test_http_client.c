@@ -9,7 +9,6 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "common/mem.h"
 #include "tests/lib/calls.h"
 #include "tests/lib/cases.h"
 
@@ -553,32 +552,6 @@ TEST(close)
         assert_int_equal(s[i].rc, -ECANCELED);
     }
     calls_stop(&w);
-}
-
-/* Every request for memory fails once, then all from there on: no call is lost, nothing leaks. */
-TEST(no_memory)
-{
-    bool all_passed = false;
-    for (long after = 0; !all_passed && after < 400; after++) {
-        struct calls w;
-        struct shot s;
-        calls_start(&w, NULL, true);
-        w.stream_left = 2;
-        mem_fail_after(after, 0);
-        bool made = shot_aim_at(&s, &w, "127.0.0.1", "POST", "/echo") != NULL;
-        if (made) {
-            http_call_body(s.call, "0123456789", 10);
-            http_call_deadline(s.call, 5000);
-            shot_fire(&s);
-            shot_land(&s);
-        }
-        all_passed = mem_fail_count() < after;
-        mem_fail_after(-1, 0);
-        assert_true(!all_passed || (made && s.rc == 0 && s.bytes == 10));
-        shot_free(&s);
-        calls_stop(&w);
-    }
-    assert_true(all_passed);
 }
 
 /* Every address is asked for, the literal one and those of a name. */

@@ -9,7 +9,6 @@
 
 #include "common/buf.h"
 #include "common/loop/http_server_internal.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/peer.h"
 
@@ -837,33 +836,4 @@ TEST(unix_socket)
     stop(&w);
     (void)unlink(sa.sun_path);
     (void)rmdir(dir);
-}
-
-/* Whatever allocation fails: nothing leaks, nothing hangs, every request has its end. */
-TEST(no_memory)
-{
-    unsigned whole = 0;
-    for (long n = 0; n < 60; n++) {
-        struct world w;
-        start(&w);
-        file_make(&w);
-        mem_fail_after(n, 0);
-        int fd = peer_dial(&w.peer);
-        w.stream_left = 20;
-        peer_say(&w.peer, fd,
-                 "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabc"
-                 "GET /stream HTTP/1.1\r\nHost: a\r\n\r\n");
-        peer_turn(&w.peer, 2);
-        peer_say(&w.peer, fd, "GET /file HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
-        struct buf got = BUF_INIT(1 << 26);
-        peer_turn(&w.peer, 2);
-        mem_fail_after(-1, 0);
-        whole +=
-            peer_hear_some(&w.peer, fd, &got, NULL, SIZE_MAX) == 0 && got.len > FILE_BYTES ? 1 : 0;
-        buf_release(&got);
-        (void)close(fd);
-        (void)unlink(w.file);
-        stop(&w);
-    }
-    assert_true(whole > 0 && whole < 60);
 }

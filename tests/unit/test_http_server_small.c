@@ -9,7 +9,6 @@
 
 #include "common/buf.h"
 #include "common/loop/http_server_internal.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/peer.h"
 
@@ -238,28 +237,4 @@ TEST(idle_memory)
     assert_in_range(held, 0, 8192);
     (void)close(fd);
     stop(&w);
-}
-
-/* Whatever allocation fails, nothing leaks, and no answer overlooks the trailer. */
-TEST(no_memory)
-{
-    unsigned whole = 0;
-    for (long n = 0; n < 16; n++) {
-        struct world w;
-        AUTO_BUF struct buf got = BUF_INIT(4096);
-        start(&w, &small);
-        mem_fail_after(n, 0);
-        int fd = peer_dial(&w.peer);
-        const char text[] = CHUNKED "Cause: a\r\n\r\n0\r\nError-Type: Bad\r\n\r\n";
-        (void)send(fd, text, sizeof(text) - 1, MSG_NOSIGNAL);
-        peer_turn(&w.peer, 3);
-        mem_fail_after(-1, 0);
-        if (peer_hear_some(&w.peer, fd, &got, ";", SIZE_MAX) == 1) {
-            HAS(buf_cstr(&got), "'Bad'");
-            whole++;
-        }
-        (void)close(fd);
-        stop(&w);
-    }
-    assert_in_range(whole, 1, 15);
 }

@@ -6,7 +6,6 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "common/mem.h"
 #include "tests/lib/calls.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/certs.h"
@@ -250,28 +249,4 @@ TEST(broken)
     HAS(s.why, "TLS with");
     (void)close(server);
     calls_stop(&w);
-}
-
-/* Each of our requests for memory fails once. (OpenSSL's own are beyond the switch.) */
-TEST(no_memory)
-{
-    bool all_passed = false;
-    for (long after = 0; !all_passed && after < 400; after++) {
-        struct calls w;
-        struct shot s;
-        start(&w);
-        mem_fail_after(after, 0);
-        bool made = shot_aim_at(&s, &w, "127.0.0.1", "POST", "/echo") != NULL;
-        if (made) {
-            http_call_body(s.call, "0123456789", 10);
-            shot_fire(&s);
-            shot_land(&s);
-        }
-        all_passed = mem_fail_count() < after;
-        mem_fail_after(-1, 0);
-        assert_true(!all_passed || (made && s.rc == 0 && s.bytes == 10));
-        shot_free(&s);
-        calls_stop(&w);
-    }
-    assert_true(all_passed);
 }

@@ -8,7 +8,6 @@
 
 #include "agent/image/image.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 #define HEX "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
@@ -566,36 +565,4 @@ TEST(archives)
                      0);
     assert_int_equal(m.config.size, 7);
     image_manifest_release(&m);
-}
-
-/* Every allocation fails once: an error each time, and no leak (ASan looks). */
-TEST(out_of_memory)
-{
-    static const char manifest[] = "{\"schemaVersion\":2,\"config\":" CONFIG ",\"layers\":[" LAYER
-                                   "],\"annotations\":{\"a\":\"b\"}}";
-    static const char config[] =
-        "{\"config\":{\"Cmd\":[\"a\",\"b\"],\"Env\":[\"A=1\"]},\"rootfs\":{\"type\":\"layers\",\"diff_ids\":[\"" D
-        "\"]}}";
-    for (int what = 0; what < 2; what++) {
-        int r = -ENOMEM;
-        long n = 0;
-        for (; r != 0; n++) {
-            struct image_manifest m;
-            struct image_config c;
-            assert_true(n < 1000);
-            mem_fail_after(n, 0);
-            r = what == 0
-                    ? image_manifest_parse(str_of(manifest), STR(IMAGE_TYPE_OCI_MANIFEST), &m, NULL)
-                    : image_config_parse(str_of(config), &c, NULL);
-            mem_fail_after(-1, 0);
-            if (r == 0 && what == 0) {
-                image_manifest_release(&m);
-            } else if (r == 0) {
-                image_config_release(&c);
-            } else {
-                assert_int_equal(r, -ENOMEM);
-            }
-        }
-        assert_true(n > 3);
-    }
 }

@@ -15,7 +15,6 @@
 #include "common/insist.h"
 #include "common/loop/http_client_internal.h"
 #include "common/loop/http_server.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/peer.h"
@@ -279,8 +278,8 @@ static int setup(void **state)
     loop_owner_init(&f.owner, &f.loop, store_closed);
     scope_init(&f.scope, &f.owner);
     assert_int_equal(image_store_open(&f.scope, &store, &f.store, &f.e), 0);
-    assert_int_equal(http_client_start(&f.loop, NULL, &f.client, &f.e), 0);
-    assert_int_equal(image_fetcher_new(&f.loop, f.store, f.client, &opt, &f.fetcher, &f.e), 0);
+    f.client = http_client_start(&f.loop, NULL);
+    f.fetcher = image_fetcher_new(&f.loop, f.store, f.client, &opt);
     for (size_t i = 0; i < SERVERS; i++) {
         start_server(&f, &f.servers[i]);
     }
@@ -842,27 +841,4 @@ TEST_WITH_FETCHER(the_blobs_of_a_fetch_outlast_the_grace_time)
     image_fetch_cancel(running);
     assert_int_equal(image_store_collect(f->store, false, 0, &pruned, &f->e), 0);
     assert_int_equal(pruned.blobs, 2);
-}
-
-/* Each allocation fails once: no leak, no hang, and either it worked or it says why. */
-TEST_WITH_FETCHER(out_of_memory)
-{
-    struct fixture *f = *state;
-    struct digest d = offer_image(f, "m", NULL, "memory");
-    for (long n = 0; n < 120; n++) {
-        unsigned before = f->done;
-        mem_fail_after(n, 0);
-        int r = start(f, "m", &d, NULL, 1, NULL);
-        while (r == 0 && f->done == before) {
-            uv_run(&f->uv, UV_RUN_ONCE);
-        }
-        mem_fail_after(-1, 0);
-        if (r == 0 && f->rc == 0) {
-            assert_true(is_here(f, "", &d, NULL));
-            const struct image_ref ref = { .repository = "m" };
-            struct image_pruned pruned;
-            assert_int_equal(image_store_delete_now(f->store, &ref, &pruned, &f->e), 0);
-        }
-    }
-    assert_int_equal(fetch(f, "m", &d, NULL, 1), 0);
 }

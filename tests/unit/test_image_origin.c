@@ -7,7 +7,6 @@
 
 #include "agent/image/origin.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 TEST(urls)
@@ -364,15 +363,6 @@ TEST(upstreams)
     };
     for (size_t i = 0; i < ARRAY_LEN(bad); i++) {
         assert_true(image_upstreams_parse(str_of(bad[i]), &u, NULL) < 0);
-    }
-    for (long n = 0; n < 3; n++) {
-        mem_fail_after(n, 0);
-        int r = image_upstreams_parse(STR("a=http://b,c=http://d"), &u, NULL);
-        mem_fail_after(-1, 0);
-        assert_true(r == 0 || r == -ENOMEM);
-        if (r == 0) {
-            image_upstreams_release(&u);
-        }
     }
 }
 

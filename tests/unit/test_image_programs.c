@@ -351,19 +351,19 @@ static void file(struct image *i, unsigned layer, const char *path, struct wante
 #define FILE_IN(i, layer, path, ...) file(i, layer, path, (struct wanted){ __VA_ARGS__ })
 #pragma GCC diagnostic ignored "-Wmissing-field-initializers"
 
-static int find(const struct image *i, struct image_programs *ret)
+static void find(const struct image *i, struct image_programs *ret)
 {
     struct str views[LAYERS];
     for (size_t k = 0; k < LAYERS; k++) {
         views[k] = buf_str(&i->index[k]);
     }
-    return image_programs_find(views, LAYERS, &i->config, 1, 2, ret);
+    image_programs_find(views, LAYERS, &i->config, 1, 2, ret);
 }
 
 static struct image_programs found(const struct image *i)
 {
     struct image_programs p;
-    assert_int_equal(find(i, &p), 0);
+    find(i, &p);
     return p;
 }
 
@@ -596,7 +596,7 @@ TEST(broken_indexes)
         char *cut = mem_dup(whole.data, n + 1);
         assert_non_null(cut);
         i.index[0] = (struct buf){ .data = cut, .len = n };
-        assert_int_equal(find(&i, &p), 0);
+        find(&i, &p);
         assert_true(p.known || p.features == IMAGE_FEATURES_ALL);
         assert_true(p.known || p.isa == 0);
         mem_free(cut);
@@ -613,24 +613,5 @@ TEST(broken_indexes)
     buf_release(&i.index[1]);
     i.index[1] = small;
     assert_false(found(&i).known);
-    image_drop(&i);
-}
-
-TEST(without_memory)
-{
-    struct image i;
-    struct image_programs p;
-    int rc = -ENOMEM;
-    distribution(&i);
-    for (long n = 0; rc == -ENOMEM; n++) {
-        mem_fail_after(n, 0);
-        rc = find(&i, &p);
-        mem_fail_after(-1, 0);
-        assert_true(rc == 0 || rc == -ENOMEM);
-        assert_true(n < 200);
-        if (n < 2) {
-            assert_int_equal(rc, -ENOMEM);
-        }
-    }
     image_drop(&i);
 }

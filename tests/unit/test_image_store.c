@@ -226,7 +226,7 @@ TEST_WITH_STORE(resolves_on_the_loop)
     struct answer a = { .status = 1 };
     struct digest d = put_image(f, "team/job", "1", &(struct image){ .layer = "one" });
     assert_int_equal(image_ref_parse(STR("127.0.0.1:7575/team/job:1"), &ref, NULL), 0);
-    assert_int_equal(image_store_resolve(f->store, &f->scope, &ref, on_resolved, &a), 0);
+    image_store_resolve(f->store, &f->scope, &ref, on_resolved, &a);
     assert_int_equal(a.calls, 0);
     while (a.calls == 0) {
         uv_run(&f->uv, UV_RUN_ONCE);
@@ -239,7 +239,7 @@ TEST_WITH_STORE(resolves_on_the_loop)
     assert_string_equal(a.image->config.cmd.v[0], "one");
     image_resolved_free(a.image);
     ref.tag[0] = '2';
-    assert_int_equal(image_store_resolve(f->store, &f->scope, &ref, on_resolved, &a), 0);
+    image_store_resolve(f->store, &f->scope, &ref, on_resolved, &a);
     while (a.calls == 1) {
         uv_run(&f->uv, UV_RUN_ONCE);
     }
@@ -497,7 +497,7 @@ TEST_WITH_STORE(a_protected_image_is_not_evicted_but_can_be_deleted)
                                    put_image(f, "k", "1", &(struct image){ .layer = "tagged" }),
                                    put_image(f, "d", "1", &(struct image){ .layer = "deleted" }) };
     put_image(f, "k", "2", &(struct image){ .layer = "surplus" });
-    assert_int_equal(image_store_protect(f->store, kept, 3), 0);
+    image_store_protect(f->store, kept, 3);
     past_grace(f);
     f->store->stats.limit_bytes = 1;
     assert_int_equal(collect(f, true).images, 1);
@@ -505,7 +505,7 @@ TEST_WITH_STORE(a_protected_image_is_not_evicted_but_can_be_deleted)
     ref = (struct image_ref){ .repository = "d" };
     assert_int_equal(image_store_delete_now(f->store, &ref, &pruned, &f->e), 0);
     assert_false(blob_here(f, "deleted"));
-    assert_int_equal(image_store_protect(f->store, NULL, 0), 0);
+    image_store_protect(f->store, NULL, 0);
     assert_int_equal(collect(f, true).images, 2);
 }
 

@@ -4,7 +4,6 @@
 
 #include "agent/jobs/jobs_core.h"
 #include "agent/jobs/queue/job_core_internal.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/scenario.h"
 
@@ -23,7 +22,7 @@ static struct bench *bench_new(size_t max_queued)
     struct bench *b = test_calloc(1, sizeof *b);
     struct job_core_config cfg = { .max_queued = max_queued, .seed = 5, .k0 = 1, .k1 = 2 };
 
-    assert_int_equal(job_core_new(&cfg, &b->c), 0);
+    b->c = job_core_new(&cfg);
     b->now_ms = 500000;
     return b;
 }
@@ -728,23 +727,14 @@ TEST(many_runs_cost_little)
     bench_free(b);
 }
 
-TEST(the_way_in_survives_no_memory)
+TEST(a_run_ends_with_a_long_detail)
 {
     struct bench *b = bench_new(20);
     struct run r = run_of(b, "j", 0);
-    long n = 0;
 
     recovered(b);
-    do {
-        mem_fail_after(n++, 1);
-        step(b, (struct job_event){ .type = JOB_EV_SUBMIT, .run = &r, .token = 1 });
-        mem_fail_after(-1, 0);
-        assert_true(fx_of(b, JOB_FX_ANSWER, 0) == NULL || must(b, JOB_FX_ANSWER).status == -ENOMEM);
-    } while (fx_of(b, JOB_FX_STORE, 0) == NULL && n < 100);
-    assert_true(n > 2 && n < 100);
+    step(b, (struct job_event){ .type = JOB_EV_SUBMIT, .run = &r, .token = 1 });
     struct job_effect store = must(b, JOB_FX_STORE);
-    /* From here on nothing needs memory, but for a detail that does not fit. */
-    mem_fail_after(0, 1);
     step(b, on(&store, JOB_EV_STORED));
     start(b, must(b, JOB_FX_PLACE));
     char detail[250];
@@ -754,7 +744,6 @@ TEST(the_way_in_survives_no_memory)
     step(b, (struct job_event){ .type = JOB_EV_ENDED, .id = r.id, .attempt = 1, .result = &res });
     store = must(b, JOB_FX_STORE);
     step(b, on(&store, JOB_EV_STORED));
-    mem_fail_after(-1, 0);
     assert_int_equal(must(b, JOB_FX_ENDED).run->state, RUN_FAILED);
     bench_free(b);
 }

@@ -67,7 +67,7 @@ static struct bench bench_new(void)
     const struct job_core_config cfg = { .max_queued = 10, .seed = 5, .k0 = 1, .k1 = 2 };
     struct bench b = { .now_ms = 1000 * 1000 };
 
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    b.c = job_core_new(&cfg);
     return b;
 }
 

@@ -104,7 +104,7 @@ static void begin(void)
     w.jobs[0] = (struct lease_job){ .name = "a" };
     w.jobs[1] = (struct lease_job){ .name = "b" };
     w.lease = permits_new(w.now_ms);
-    assert_int_equal(job_core_new(&cfg, &w.queue), 0);
+    w.queue = job_core_new(&cfg);
     feed((struct job_event){ .type = JOB_EV_RECOVERED });
 }
 
@@ -144,7 +144,7 @@ static void limits_changed(size_t job)
     lease_update_job_limits(w.lease, spec, true);
     while (job_core_each_active(w.queue, spec->name, &pos, &r)) {
         const struct lease_use use = { { r.id, r.attempt }, spec, r.profile, { .runs = 1 }, "" };
-        assert_int_equal(lease_hold_permit_for_active_attempt(w.lease, &use), 0);
+        lease_hold_permit_for_active_attempt(w.lease, &use);
     }
     feed((struct job_event){ .type = JOB_EV_LIMITS, .job = spec->name, .limits = limits_of(spec) });
 }

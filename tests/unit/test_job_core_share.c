@@ -91,7 +91,7 @@ TEST(a_job_leaves_room_for_others)
     const struct job_core_config cfg = { .max_queued = 800, .seed = 5, .k0 = 1, .k1 = 2 };
     struct bench b = { 0 };
 
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    b.c = job_core_new(&cfg);
     step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
     size_t noisy = fill(&b, "noisy");
     assert_in_range(noisy, 693, 707); /* seven eighths, but for the rounding */
@@ -117,7 +117,7 @@ TEST(a_small_queue_is_used_up)
     const struct job_core_config cfg = { .max_queued = 5, .seed = 5, .k0 = 1, .k1 = 2 };
     struct bench b = { 0 };
 
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    b.c = job_core_new(&cfg);
     step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
     assert_int_equal(fill(&b, "one"), 5);
     job_core_free(b.c);
@@ -130,7 +130,7 @@ TEST(the_cap_can_change)
     struct bench b = { 0 };
     struct job_counts n;
 
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    b.c = job_core_new(&cfg);
     step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
     assert_int_equal(fill(&b, "one"), 5);
     job_core_set_max_queued(b.c, 12);
@@ -172,7 +172,7 @@ TEST(a_run_that_is_being_placed_counts_as_queued)
     struct bench b = { 0 };
     struct asked a = { .n = 0 };
 
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    b.c = job_core_new(&cfg);
     step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
     assert_int_equal(fill(&b, "j"), 2);
     step(&b, (struct job_event){ .type = JOB_EV_CAPACITY });
@@ -191,7 +191,7 @@ TEST(after_no_room_one_place_at_a_time)
     struct bench b = { 0 };
     static struct asked a;
 
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    b.c = job_core_new(&cfg);
     step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
     for (int i = 0; i < 60; i++) {
         assert_int_equal(submit(&b, "j"), 0);
@@ -227,7 +227,7 @@ TEST(who_waits_for_another_node_holds_up_nobody)
 
     for (size_t i = 0; i < 2; i++) {
         struct bench b = { .elsewhere = true };
-        assert_int_equal(job_core_new(&cfg, &b.c), 0);
+        b.c = job_core_new(&cfg);
         step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
         assert_int_equal(submit(&b, jobs[i]), 0);
         for (int k = 0; k < 2 * JOB_PASSED_MAX; k++) {
@@ -262,7 +262,7 @@ TEST(room_of_another_node_is_filled_at_once)
 
     for (int one_offs = 0; one_offs < 2; one_offs++) {
         struct bench b = { .elsewhere = true };
-        assert_int_equal(job_core_new(&cfg, &b.c), 0);
+        b.c = job_core_new(&cfg);
         step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
         for (int i = 0; i < RUNS; i++) {
             const char name[] = { (char)('a' + i), '\0' };
@@ -285,7 +285,7 @@ TEST(a_paused_queue)
     struct bench b = { .room = 1 };
     struct job_counts now;
 
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    b.c = job_core_new(&cfg);
     step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
     assert_int_equal(submit(&b, "j"), 0);
     step(&b, (struct job_event){ .type = JOB_EV_PAUSE, .job = "j", .paused = true });

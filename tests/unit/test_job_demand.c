@@ -78,7 +78,7 @@ TEST(one_offs_count_until_they_end_and_have_a_bounded_number_of_rows)
     static struct bench b;
     struct run r;
 
-    assert_int_equal(job_core_new(&cfg, &b.c), 0);
+    b.c = job_core_new(&cfg);
     step(&b, (struct job_event){ .type = JOB_EV_RECOVERED });
     for (unsigned i = 0; i < RUNS; i++) {
         submit(&b, i, 0);

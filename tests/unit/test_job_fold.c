@@ -5,7 +5,6 @@
 #include <string.h>
 
 #include "agent/jobs/queue/job_core_internal.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 static const int64_t T0 = 1700000000000000;
@@ -29,7 +28,7 @@ static void world_init(struct world *w)
     const struct job_core_config cfg = { .max_queued = 100, .seed = 5, .k0 = 1, .k1 = 2 };
 
     *w = (struct world){ .now_ms = 5000 };
-    assert_int_equal(job_core_new(&cfg, &w->c), 0);
+    w->c = job_core_new(&cfg);
 }
 
 static struct run run_new(struct world *w)
@@ -127,8 +126,7 @@ TEST(a_queued_run_is_small_from_its_recovery_until_it_is_found_running)
     job_core_free(w.c);
 }
 
-/* The end of one that waits, and its holders, find their room without memory. */
-TEST(what_waits_changes_without_memory)
+TEST(a_waiting_run_takes_replica_nodes_and_an_end)
 {
     struct world w;
 
@@ -140,11 +138,9 @@ TEST(what_waits_changes_without_memory)
     for (uint32_t i = 0; i < RUN_REPLICA_NODES_MAX; i++) {
         held.replica_nodes[i] = 7 + i;
     }
-    mem_fail_after(0, 1);
     step(&w, (struct job_event){ .type = JOB_EV_REPLICA_NODES, .id = r.id, .run = &held });
     same(&w, &r);
     step(&w, (struct job_event){ .type = JOB_EV_CANCEL, .id = r.id, .token = 9 });
-    mem_fail_after(-1, 0);
     struct run now;
     assert_true(job_core_run(w.c, r.id, &now));
     assert_int_equal(now.state, RUN_CANCELLED);
@@ -152,28 +148,6 @@ TEST(what_waits_changes_without_memory)
     assert_memory_equal(now.replica_nodes, held.replica_nodes, sizeof held.replica_nodes);
     assert_true(now.ended_us != 0);
     assert_string_equal(now.labels, r.labels);
-    job_core_free(w.c);
-}
-
-/* Without memory for what an attempt adds, the run waits as if there were no room. */
-TEST(a_start_waits_for_memory)
-{
-    struct world w;
-
-    struct run r = world_with_one(&w);
-    mem_fail_after(2, 1); /* the counts by kind, the smaller record, and no more */
-    step(&w, (struct job_event){ .type = JOB_EV_RECOVERED });
-    long asked = mem_fail_count();
-    mem_fail_after(-1, 0);
-    assert_true(asked >= 3);
-    assert_null(fx_of(&w, JOB_FX_PLACE));
-    same(&w, &r);
-    w.now_ms += JOB_NO_ROOM_MS;
-    step(&w, (struct job_event){ .type = JOB_EV_TICK });
-    const struct job_effect *fx = fx_of(&w, JOB_FX_PLACE);
-    assert_non_null(fx);
-    assert_true(ulid_eq(fx->id, r.id));
-    assert_string_equal(fx->run->entry_node, "node-17");
     job_core_free(w.c);
 }
 

@@ -489,7 +489,7 @@ static void new_core(struct world *w)
 
     w->c = job_core_free(w->c);
     w->lease = lease_free(w->lease);
-    assert_int_equal(job_core_new(&cfg, &w->c), 0);
+    w->c = job_core_new(&cfg);
     w->lease = permits_new(w->now_ms);
 }
 

@@ -279,43 +279,6 @@ TEST(long_strings_take_linear_time)
     json_free(doc);
 }
 
-TEST(no_memory_anywhere)
-{
-    static const char text[] =
-        "{\"a\":[1,2.5,\"x\\ny\",{\"b\":null,\"c\":[[[[[true]]]]]}],\"d\":\"long enough a "
-        "string to need a place\",\"e\":{\"1\":1,\"2\":1,\"3\":1,\"4\":1,\"5\":1,\"6\":1,"
-        "\"7\":1,\"8\":1,\"9\":1,\"10\":1,\"11\":1,\"12\":1,\"13\":1,\"14\":1,"
-        "\"15\":1,\"16\":1,\"17\":1,\"18\":1}}";
-    static const char broken[] = "{\"a\":[1,2,\"x\\ny\",}";
-    long n;
-    int r;
-    for (int forever = 0; forever < 2; forever++) {
-        n = 0;
-        do {
-            struct json_doc *doc = NULL;
-            struct err e = { 0 };
-            mem_fail_after(n++, forever);
-            r = json_parse(text, sizeof text - 1, NULL, &doc, &e);
-            mem_fail_after(-1, 0);
-            assert_true(r == 0 || (r == -ENOMEM && doc == NULL));
-            json_free(doc);
-        } while (r != 0);
-        assert_true(n > 8);
-        /* The way of an error allocates, too. */
-        n = 0;
-        do {
-            struct json_doc *doc = NULL;
-            struct err e = { 0 };
-            mem_fail_after(n++, forever);
-            r = json_parse(broken, sizeof broken - 1, NULL, &doc, &e);
-            mem_fail_after(-1, 0);
-            assert_true(r == -EINVAL || r == -ENOMEM);
-            assert_null(doc);
-        } while (r != -EINVAL);
-        assert_true(n > 4);
-    }
-}
-
 /* --- writing --- */
 
 TEST(writes)

@@ -9,9 +9,8 @@ static const struct route_observation second = { .elapsed_us = 1000000, .cpu_us 
 static struct route_learn *learner(const char *node, size_t rows_max)
 {
     const struct route_learn_config cfg = { .node = node, .class_id = "c", .rows_max = rows_max };
-    struct route_learn *l = NULL;
+    struct route_learn *l = route_learn_new(&cfg);
 
-    assert_int_equal(route_learn_new(&cfg, &l), 0);
     return l;
 }
 

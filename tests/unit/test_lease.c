@@ -56,7 +56,7 @@ static void ask(size_t run)
 {
     const struct lease_use use = use_of(run);
 
-    assert_int_equal(lease_request_permit(w.nodes[w.runs[run].node], &use, run, 0), 0);
+    lease_request_permit(w.nodes[w.runs[run].node], &use, run, 0);
 }
 
 static size_t submit(size_t node, size_t job, uint64_t length_ms)
@@ -87,7 +87,7 @@ static void start(size_t run)
     a->state = RUNNING;
     a->started_ms = w.now_ms;
     a->ends_ms += w.now_ms;
-    assert_int_equal(lease_record_attempt_start(w.nodes[a->node], &use, 0), 0);
+    lease_record_attempt_start(w.nodes[a->node], &use, 0);
     for (size_t i = 0; i < w.len; i++) {
         recent += w.runs[i].job == a->job && w.runs[i].state >= RUNNING &&
                   w.runs[i].started_ms + limit->period_ms > w.now_ms;
@@ -107,7 +107,7 @@ static void boot(size_t node)
                                       .k1 = 2 };
 
     lease_free(w.nodes[node]);
-    assert_int_equal(lease_new(&cfg, &w.nodes[node]), 0);
+    w.nodes[node] = lease_new(&cfg);
     lease_tick(w.nodes[node], w.now_ms);
     assert_int_equal(lease_set_members(w.nodes[node], w.views[node], NODES), 0);
     for (size_t to = 0; to < NODES; to++) {
@@ -119,11 +119,10 @@ static void boot(size_t node)
         if (a->node == node && a->state == WAITING) {
             ask(i);
         } else if (a->node == node) {
-            assert_int_equal(
-                a->state == RUNNING ? lease_hold_permit_for_active_attempt(w.nodes[node], &use) : 0,
-                0);
-            assert_int_equal(
-                lease_record_attempt_start(w.nodes[node], &use, w.now_ms - a->started_ms), 0);
+            if (a->state == RUNNING) {
+                lease_hold_permit_for_active_attempt(w.nodes[node], &use);
+            }
+            lease_record_attempt_start(w.nodes[node], &use, w.now_ms - a->started_ms);
         }
     }
     lease_set_ready_to_report(w.nodes[node], true);
@@ -435,10 +434,9 @@ SCENARIO(a_doubt_ends_when_the_doubted_node_reports)
     const struct lease_use lost = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };
 
     split(1U << executor);
-    assert_int_equal(lease_record_local_attempt(w.nodes[executor], &lost, true), 0);
+    lease_record_local_attempt(w.nodes[executor], &lost, true);
     lease_end_local_attempt_list(w.nodes[executor]);
-    assert_int_equal(lease_mark_possibly_running(w.nodes[owner], &lost, (uint32_t)executor + 1, 0),
-                     0);
+    lease_mark_possibly_running(w.nodes[owner], &lost, (uint32_t)executor + 1, 0);
     const size_t next = submit(owner, 0, 100);
     pass(3000);
     split(0);
@@ -475,9 +473,9 @@ SCENARIO(an_attempt_that_began_on_two_nodes_counts_twice_in_a_rate)
     begin(6, (struct lease_limit){ .starts = 3, .period_ms = 10000 });
     const struct lease_use twice = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };
 
-    assert_int_equal(lease_record_attempt_start(w.nodes[0], &twice, 0), 0);
-    assert_int_equal(lease_record_executor_start(w.nodes[1], &twice, 0), 0);
-    assert_int_equal(lease_record_executor_start(w.nodes[2], &twice, 0), 0);
+    lease_record_attempt_start(w.nodes[0], &twice, 0);
+    lease_record_executor_start(w.nodes[1], &twice, 0);
+    lease_record_executor_start(w.nodes[2], &twice, 0);
     const size_t third = submit(3, 0, 100);
     const size_t fourth = submit(3, 0, 100);
     pass(9000);
@@ -502,7 +500,7 @@ static size_t hold_scheduled_run(void)
     const size_t owner = lease_get_coordinator(w.nodes[0], &w.jobs[0]) % NODES;
     const struct lease_use use = make_overlap_use(0);
 
-    assert_int_equal(lease_hold_permit_for_active_attempt(w.nodes[owner], &use), 0);
+    lease_hold_permit_for_active_attempt(w.nodes[owner], &use);
     pass(2000);
     return owner;
 }
@@ -511,7 +509,7 @@ static void fire_to_replace(size_t firing)
 {
     const struct lease_use use = make_overlap_use(firing);
 
-    assert_int_equal(lease_request_permit(w.nodes[0], &use, 0, LEASE_REPLACES), 0);
+    lease_request_permit(w.nodes[0], &use, 0, LEASE_REPLACES);
 }
 
 TEST(a_run_is_replaced_although_messages_are_lost)

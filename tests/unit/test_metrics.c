@@ -4,14 +4,12 @@
 #include <string.h>
 
 #include "agent/telemetry/telemetry.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 static struct telemetry_metrics *metrics_make(uint32_t jobs, uint32_t cells)
 {
-    struct telemetry_metrics *m = NULL;
+    struct telemetry_metrics *m = telemetry_metrics_new(jobs, cells, "1.2", "abc", 1, 2);
 
-    assert_int_equal(telemetry_metrics_new(jobs, cells, "1.2", "abc", 1, 2, &m, NULL), 0);
     return m;
 }
 
@@ -233,34 +231,13 @@ TEST(what_ended_runs_used_stays)
     (void)telemetry_metrics_free(m);
 }
 
-static void use_everything(void)
+TEST(no_kind_of_series_leaks)
 {
-    struct telemetry_metrics *m = NULL;
+    struct telemetry_metrics *m = telemetry_metrics_new(0, 0, "1", "r", 1, 2);
 
-    if (telemetry_metrics_new(0, 0, "1", "r", 1, 2, &m, NULL) != 0) {
-        assert_null(m);
-        return;
-    }
     telemetry_count(m, TELEMETRY_RUNS_TOTAL, TELEMETRY_LABELS("a", "failed", "oom"), 1);
     telemetry_observe_us(m, TELEMETRY_RUN_DURATION, TELEMETRY_LABELS("a"), 5);
     telemetry_gauge(m, TELEMETRY_RDT_RMIDS_FREE, TELEMETRY_NO_LABELS, 5);
     telemetry_forget_job(m, "a");
     (void)telemetry_metrics_free(m);
-}
-
-TEST(every_allocation_fails_once)
-{
-    long n = 0;
-
-    mem_fail_after(1000000, 0);
-    use_everything();
-    long all = mem_fail_count();
-    assert_true(all > 4);
-    for (; n < all; n++) {
-        mem_fail_after(n, 0);
-        use_everything();
-        mem_fail_after(n, 1);
-        use_everything();
-    }
-    mem_fail_after(-1, 0);
 }

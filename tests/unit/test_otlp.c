@@ -161,10 +161,6 @@ TEST(a_full_queue_counts_what_it_drops)
     }
     assert_int_equal(q.sent, FIT * 10 - 60);
     assert_int_equal(q.bytes, 0);
-    mem_fail_after(0, 1);
-    assert_false(otlp_queue_add(&q, STR("{}"), 1, 9));
-    mem_fail_after(-1, 0);
-    assert_int_equal(q.dropped[OTLP_DROP_FULL], 31);
 }
 
 TEST(tries_come_ever_later_until_the_records_are_too_old)

@@ -6,7 +6,6 @@
 
 #include "agent/routing/learn_json.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/learners.h"
 #include "tests/lib/seed.h"
@@ -673,25 +672,4 @@ TEST(same_seed_same_draws)
     assert_int_equal(first[0], 123458);
     assert_int_equal(first[1], 109027);
     route_learn_free(l);
-}
-
-TEST(out_of_memory_loses_nothing)
-{
-    struct route_observation o = learners_took(1000);
-    const struct route_row *row;
-
-    for (long fail = 0;; fail++) {
-        struct route_learn *l = learners_new("a", "c", 0);
-        mem_fail_after(fail, 0);
-        int rc = route_learn_observe(l, STR("j"), 1, &o, &row);
-        mem_fail_after(-1, 0);
-        assert_true(rc == 0 || rc == -ENOMEM);
-        assert_int_equal(route_learn_rows(l), rc == 0 ? 1 : 0);
-        learners_observe(l, "j", 1, &o);
-        assert_int_equal(route_learn_rows(l), 1);
-        route_learn_free(l);
-        if (rc == 0) {
-            return;
-        }
-    }
 }

@@ -6,7 +6,6 @@
 #include "agent/executor/learn.h"
 #include "agent/runs/core/core.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/learners.h"
@@ -496,7 +495,7 @@ TEST_WITH_FIXTURE(who_does_not_say_for_how_long_is_not_waited_for)
     struct route_learn *l = NULL;
     struct run run;
 
-    assert_int_equal(route_learn_new(&cfg, &l), 0);
+    l = route_learn_new(&cfg);
     teach(l, "n2", "fast", 1000000);
     teach(l, "n3", "slow", 60000000);
     runs_core_set_run_time_model(f->core, l);
@@ -708,7 +707,7 @@ TEST_WITH_FIXTURE(figures_stay_within_bounds)
     }
 }
 
-TEST_WITH_FIXTURE(peers_survive_every_failed_allocation)
+TEST_WITH_FIXTURE(every_peer_keeps_its_images_and_facts)
 {
     struct runs_case *f = *state;
     struct runs_peer p;
@@ -716,14 +715,9 @@ TEST_WITH_FIXTURE(peers_survive_every_failed_allocation)
 
     for (int i = 0; i < 40; i++) {
         (void)snprintf(name, sizeof(name), "m%02d", i);
-        for (int64_t n = 0; !runs_core_get_peer_state(f->core, str_of(name), &p) ||
-                            p.images_len == 0 || p.facts_len == 0;
-             n++) {
-            assert_true(n < 20);
-            mem_fail_after((long)n, 0);
-            peer_full(f, name, 1, 0, "big", 5);
-            mem_fail_after(-1, 0);
-        }
+        peer_full(f, name, 1, 0, "big", 5);
+        assert_true(runs_core_get_peer_state(f->core, str_of(name), &p));
+        assert_true(p.images_len != 0 && p.facts_len != 0);
     }
     assert_int_equal(runs_core_count_peers(f->core), 40);
 }

@@ -6,7 +6,6 @@
 
 #include "agent/sandbox/sandbox_internal.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
@@ -212,25 +211,6 @@ TEST(spec_broken)
     }
     buf_addc(&b, 'x');
     assert_int_equal(sandbox_spec_decode(b.data, b.len, &out, NULL), -EINVAL);
-}
-
-TEST(spec_out_of_memory)
-{
-    struct sandbox_spec in = sample();
-    struct sandbox_spec out;
-    struct buf AUTO_BUF b = BUF_INIT(SANDBOX_SPEC_MAX);
-    assert_int_equal(sandbox_spec_encode(&in, &b, NULL), 0);
-    int rc = -ENOMEM;
-    int failures = 0;
-    for (long n = 0; rc == -ENOMEM; n++) {
-        mem_fail_after(n, 0);
-        rc = sandbox_spec_decode(b.data, b.len, &out, NULL);
-        mem_fail_after(-1, 0);
-        failures += rc == -ENOMEM;
-    }
-    assert_int_equal(rc, 0);
-    assert_int_equal(failures, 5);
-    sandbox_spec_release(&out);
 }
 
 static void refuse(struct sandbox_spec s, const char *word)

@@ -137,7 +137,7 @@ TEST(a_body_in_memory_gives_a_descriptor_that_nobody_can_change)
     char got[8];
 
     assert_int_equal(body_open(&body), -ENOENT);
-    assert_int_equal(body_of_bytes(STR("hello"), &body), 0);
+    body_of_bytes(STR("hello"), &body);
     assert_int_equal(body_pread(&body, got, sizeof got, 3), 2);
     AUTO_FD int fd = body_open(&body);
     assert_int_equal(read(fd, got, sizeof got), 5);

@@ -18,7 +18,7 @@ static void ran(struct route_learn *to, const char *class_id, const char *job, u
     struct route_learn *there;
     char key[ROUTE_KEY_MAX];
 
-    assert_int_equal(route_learn_new(&cfg, &there), 0);
+    there = route_learn_new(&cfg);
     for (unsigned i = 0; i < runs; i++) {
         assert_int_equal(route_learn_observe(there, str_of(job), revision, &o, &row), 0);
     }
@@ -31,9 +31,8 @@ static void ran(struct route_learn *to, const char *class_id, const char *job, u
 static struct route_learn *learner(void)
 {
     const struct route_learn_config cfg = { .node = "here", .class_id = FAST };
-    struct route_learn *l;
+    struct route_learn *l = route_learn_new(&cfg);
 
-    assert_int_equal(route_learn_new(&cfg, &l), 0);
     return l;
 }
 

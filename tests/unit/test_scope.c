@@ -3,7 +3,6 @@
 #include <string.h>
 
 #include "common/loop/scope.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 static char story[200]; /* what happened, in order */
@@ -269,16 +268,4 @@ TEST_WITH_ROOT(a_stopped_scope_is_silent_and_keeps_its_memory)
     assert_true(scope_ended(scope_of(op)) && scope_ended(scope_of(late)));
     close_all();
     assert_string_equal(story, "hook hook late worked op closed ");
-}
-
-TEST_WITH_ROOT(without_memory_nothing_is_left)
-{
-    for (long n = 0; n < 2; n++) {
-        mem_fail_after(n, 0);
-        assert_null(scope_open(&root, sizeof(struct op), op_release));
-    }
-    mem_fail_after(-1, 0);
-    assert_null(scope_alloc(&root, SIZE_MAX - 8, NULL));
-    close_all();
-    assert_string_equal(story, "closed ");
 }

@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/settings.h"
 #include "common/sys/sys_file.h"
 #include "tests/lib/cases.h"
@@ -279,19 +278,4 @@ TEST(the_example_is_up_to_date)
     }
     assert_string_equal(buf_cstr(&have), buf_cstr(&want));
     good(buf_cstr(&want), &s);
-}
-
-TEST(no_memory_anywhere)
-{
-    static struct settings s;
-    long n = 0;
-    int r;
-    do {
-        struct err e = { 0 };
-        mem_fail_after(n++, 1);
-        r = parse("[node]\nslots = 2", NULL, 0, &s, &e);
-        mem_fail_after(-1, 0);
-        assert_true(r == 0 || r == -ENOMEM);
-    } while (r != 0);
-    assert_true(n > 1);
 }

@@ -6,7 +6,6 @@
 #include "agent/base/answer.h"
 #include "agent/executor/capacity.h"
 #include "agent/executor/spec.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 static struct image_config config_of(const char *text)
@@ -224,31 +223,6 @@ TEST(spec_without_layers_is_refused)
     assert_non_null(strstr(err_text(&e), "no layers"));
     c.config.diff_ids_len = n;
     memset(&c.spec, 0, sizeof(c.spec));
-    spec_end(&c);
-}
-
-/* Any allocation may fail: no leak (the sanitizer looks), -ENOMEM, nothing half-made. */
-TEST(spec_survives_every_failed_allocation)
-{
-    static struct spec_case c;
-    struct hardware_caps none = { { 0 } };
-    struct err e = { .code = 0 };
-    int rc = -ENOMEM;
-    long tried = 0;
-
-    spec_begin(&c, "{\"image\":\"team/x:1\",\"command\":[\"c\"],\"env\":{\"X\":\"job\"}}");
-    for (long n = 0; rc != 0; n++) {
-        memset(&c.spec, 0, sizeof(c.spec));
-        mem_fail_after(n, 0);
-        rc = make(&c, &none, &e);
-        mem_fail_after(-1, 0);
-        if (rc != 0) {
-            assert_int_equal(rc, -ENOMEM);
-            tried++;
-        }
-        assert_true(n < 1000);
-    }
-    assert_true(tried > 3);
     spec_end(&c);
 }
 

@@ -14,7 +14,6 @@
 #include <unistd.h>
 
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_settings.h"
 #include "tests/lib/cases.h"
@@ -444,22 +443,14 @@ TEST_IN_PLACE(moved_directories_lead_nowhere)
     assert_int_equal(done + refused, 60);
 }
 
-TEST_IN_PLACE(no_memory_in_trees)
+TEST_IN_PLACE(removing_a_deep_tree_leaks_no_descriptor)
 {
     struct place *p = *state;
-    long n = 0;
-    int r;
-    do {
-        assert_int_equal(sys_mkdirs(p->fd, "t/1/2/3/4/5/6/7/8/9/0/1/2/3/4/5/6/7/8/9", 0755, NULL),
-                         0);
-        unsigned before = open_fds();
-        mem_fail_after(n++, 0);
-        r = sys_remove_tree(p->fd, "t", NULL);
-        mem_fail_after(-1, 0);
-        assert_true(r == 0 || r == -ENOMEM);
-        assert_int_equal(open_fds(), before);
-    } while (r != 0);
-    assert_true(n > 2);
+
+    assert_int_equal(sys_mkdirs(p->fd, "t/1/2/3/4/5/6/7/8/9/0/1/2/3/4/5/6/7/8/9", 0755, NULL), 0);
+    unsigned before = open_fds();
+    assert_int_equal(sys_remove_tree(p->fd, "t", NULL), 0);
+    assert_int_equal(open_fds(), before);
 }
 
 TEST(descriptors_travel)
@@ -729,23 +720,4 @@ TEST_IN_PLACE(mistakes_in_conf_d_name_their_file)
     refused(path, "conf.d' holds more than 64 *.conf files");
     assert_int_equal(sys_remove_tree(p->fd, "agent/conf.d", NULL), 0);
     assert_int_equal(sys_settings_load(path, NULL, 0, &s, NULL), 0);
-}
-
-TEST_IN_PLACE(conf_d_without_memory)
-{
-    static struct settings s;
-    struct place *p = *state;
-    char path[100];
-    const unsigned before = open_fds();
-    put_conf_d(p, "[node]\nslots = 1\n", path);
-    put(p->fd, "agent/conf.d/a.conf", "[node]\nslots = 2\n");
-    int r = -ENOMEM;
-    for (long n = 0; r == -ENOMEM; n++) {
-        mem_fail_after(n, 1);
-        r = sys_settings_load(path, NULL, 0, &s, NULL);
-        mem_fail_after(-1, 0);
-    }
-    assert_int_equal(r, 0);
-    assert_int_equal(s.node.slots, 2);
-    assert_int_equal(open_fds(), before);
 }

@@ -12,7 +12,6 @@
 
 #include "agent/telemetry/telemetry.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 
@@ -364,27 +363,6 @@ TEST(series_halves)
         assert_int_equal(seen, mem_peak);
         telemetry_series_release(&s);
     }
-}
-
-TEST(series_without_memory)
-{
-    struct telemetry_series s;
-    struct telemetry_sample x = { .at_us = 1 };
-
-    telemetry_series_init(&s, 0);
-    mem_fail_after(0, 1);
-    assert_int_equal(telemetry_series_add(&s, &x), -ENOMEM);
-    mem_fail_after(-1, 0);
-    for (unsigned i = 0; i < 16; i++) {
-        assert_int_equal(telemetry_series_add(&s, &x), 0);
-    }
-    mem_fail_after(0, 1);
-    for (unsigned i = 0; i < 100; i++) {
-        assert_int_equal(telemetry_series_add(&s, &x), 0);
-    }
-    mem_fail_after(-1, 0);
-    assert_true(s.n <= 16 && s.stride == 8);
-    telemetry_series_release(&s);
 }
 
 /* One disk (254:2) on another (254:1) on a third (8:0), beside one of its own (259:0). The kernel

@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/token.h"
 #include "tests/lib/cases.h"
 
@@ -208,21 +207,4 @@ TEST(caps)
     assert_int_equal(token_table_parse("f", buf_str(&text), &table, &e), -E2BIG);
     assert_int_equal(token_table_parse("f", STR(""), &table, &e), 0);
     assert_int_equal(token_table_len(table), 0);
-}
-
-TEST(faults)
-{
-    for (long n = 0;; n++) {
-        AUTO_TOKEN_TABLE struct token_table *table = NULL;
-        struct err e = { 0 };
-        mem_fail_after(n, 0);
-        int rc = token_table_parse("f", STR("a read sha256:" HEX "1"), &table, &e);
-        mem_fail_after(-1, 0);
-        if (rc == 0) {
-            assert_true(n > 0);
-            break;
-        }
-        assert_int_equal(rc, -ENOMEM);
-        assert_null(table);
-    }
 }

@@ -4,7 +4,6 @@
 
 #include "agent/triggers/options.h"
 #include "agent/triggers/uv_triggers_internal.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 static const char triggers[] =
@@ -130,24 +129,6 @@ TEST(what_is_known_is_taken)
     assert_int_equal(trigger_get_payload_option(trigger_get_by_index(set, TRIGGER_SCHEDULES, 0)).n,
                      1);
     trigger_set_unref(set);
-}
-
-TEST(no_memory_at_any_point)
-{
-    static const char text[] = "{\"schedule/0\":{\"payload\":\"x\",\"args\":[]}}";
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct trigger_problems problems;
-    int rc = -ENOMEM;
-
-    assert_int_equal(json_parse(text, strlen(text), NULL, &doc, NULL), 0);
-    for (long i = 0; rc != 0; i++) {
-        struct trigger_set *set = set_new();
-        mem_fail_after(i, 1);
-        rc = trigger_options_parse(set, json_root(doc), &problems);
-        mem_fail_after(-1, 0);
-        assert_true(rc == 0 || rc == -ENOMEM);
-        trigger_set_unref(set);
-    }
 }
 
 TEST(a_sensor_for_each_message_rearms)

@@ -4,7 +4,6 @@
 #include "agent/triggers/plan.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/rendezvous.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
@@ -32,9 +31,8 @@ static struct trigger_set *set_of(const char *text)
 static struct trigger_plan *plan_new(uint32_t node)
 {
     struct trigger_plan_config cfg = { .node = node, .max = 1000, .members_max = 100 };
-    struct trigger_plan *p = NULL;
+    struct trigger_plan *p = trigger_plan_new(&cfg);
 
-    assert_int_equal(trigger_plan_new(&cfg, &p), 0);
     return p;
 }
 
@@ -56,7 +54,7 @@ static struct trigger_set *apply(const char *schedules, int64_t anchor)
 
     (void)snprintf(text, sizeof text, "{\"schedules\":[%s]}", schedules);
     struct trigger_set *set = set_of(text);
-    assert_int_equal(trigger_ids_read(set, STR("report"), NULL, 0, anchor), 0);
+    trigger_ids_read(set, STR("report"), NULL, 0, anchor);
     return set;
 }
 
@@ -332,9 +330,8 @@ TEST(a_job_that_cannot_start_for_long_fails_seldom)
 TEST(replaced_at_the_limit)
 {
     struct trigger_plan_config cfg = { .node = 1, .max = 2, .members_max = 1 };
-    struct trigger_plan *p = NULL;
+    struct trigger_plan *p = trigger_plan_new(&cfg);
 
-    assert_int_equal(trigger_plan_new(&cfg, &p), 0);
     assert_int_equal(job(p, "{\"cron\":\"@daily\"},{\"cron\":\"@weekly\"}", T0), 0);
     assert_int_equal(job(p, "{\"cron\":\"@hourly\"},{\"cron\":\"@weekly\"}", T0), 0);
     assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 3600 * S);
@@ -388,23 +385,15 @@ TEST(jitter_spreads_and_stays)
     trigger_plan_free(q);
 }
 
-TEST(no_memory_changes_nothing)
+TEST(a_new_set_replaces_the_schedules)
 {
     struct trigger_plan *p = plan_new(1);
 
     assert_int_equal(job(p, "{\"cron\":\"@hourly\"}", T0), 0);
     struct trigger_set *set = apply("{\"cron\":\"@daily\"},{\"cron\":\"@weekly\"}", T0);
-    for (long fault = 0;; fault++) {
-        mem_fail_after(fault, 1);
-        int rc = put(p, set, T0);
-        mem_fail_after(-1, 0);
-        if (rc == 0) {
-            break;
-        }
-        assert_int_equal(rc, -ENOMEM);
-        assert_int_equal(trigger_plan_count_schedules(p), 1);
-        assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 3600 * S);
-    }
+    assert_int_equal(trigger_plan_count_schedules(p), 1);
+    assert_int_equal(trigger_plan_get_deadline_us(p), T0 + 3600 * S);
+    assert_int_equal(put(p, set, T0), 0);
     assert_int_equal(trigger_plan_count_schedules(p), 2);
     trigger_set_unref(set);
     trigger_plan_free(p);
@@ -562,35 +551,27 @@ TEST(a_whole_document)
         "\"events\":[{\"type\":\"com.example.*\"}],"
         "\"after\":[{\"job\":\"extract\",\"on\":\"succeeded\",\"payload\":\"output\"}]}";
 
-    for (long fault = 0;; fault++) {
-        AUTO_JSON struct json_doc *doc = NULL;
-        struct trigger_set *set = NULL;
-        struct trigger_problems problems;
-        struct err e = { 0 };
-        assert_int_equal(json_parse(text, sizeof text - 1, NULL, &doc, &e), 0);
-        mem_fail_after(fault, 1);
-        int rc = trigger_parse_set(triggers_kinds, json_root(doc), STR("report"), &set, &problems);
-        mem_fail_after(-1, 0);
-        if (rc != 0) {
-            assert_int_equal(rc, -ENOMEM);
-            continue;
-        }
-        assert_int_equal(set->schedules_len, 3);
-        assert_int_equal(set->schedules[0].jitter_ms, 300000);
-        assert_string_equal(set->schedules[0].common.name, "0");
-        assert_string_equal(set->schedules[0].text, "30 2 * * *");
-        assert_string_equal(set->schedules[1].common.name, "noon");
-        assert_string_equal(set->schedules[1].zone, "Europe/Berlin");
-        assert_string_equal(set->schedules[1].text, "0 12 * * *");
-        assert_string_equal(set->schedules[2].zone, "UTC");
-        assert_string_equal(set->schedules[2].text, "@every 60s");
-        assert_string_equal(set->hooks[0].secret, "gh-hook");
-        assert_int_equal(set->sensors_len, 2);
-        assert_true(set->sensors[0].rule.has_rearm);
-        assert_true(set->after[0].payload);
-        trigger_set_unref(set);
-        break;
-    }
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct trigger_set *set = NULL;
+    struct trigger_problems problems;
+    struct err e = { 0 };
+    assert_int_equal(json_parse(text, sizeof text - 1, NULL, &doc, &e), 0);
+    int rc = trigger_parse_set(triggers_kinds, json_root(doc), STR("report"), &set, &problems);
+    assert_int_equal(rc, 0);
+    assert_int_equal(set->schedules_len, 3);
+    assert_int_equal(set->schedules[0].jitter_ms, 300000);
+    assert_string_equal(set->schedules[0].common.name, "0");
+    assert_string_equal(set->schedules[0].text, "30 2 * * *");
+    assert_string_equal(set->schedules[1].common.name, "noon");
+    assert_string_equal(set->schedules[1].zone, "Europe/Berlin");
+    assert_string_equal(set->schedules[1].text, "0 12 * * *");
+    assert_string_equal(set->schedules[2].zone, "UTC");
+    assert_string_equal(set->schedules[2].text, "@every 60s");
+    assert_string_equal(set->hooks[0].secret, "gh-hook");
+    assert_int_equal(set->sensors_len, 2);
+    assert_true(set->sensors[0].rule.has_rearm);
+    assert_true(set->after[0].payload);
+    trigger_set_unref(set);
 }
 
 TEST(a_firing_heard_under_a_wrong_clock_is_forgotten_without_a_tick)

@@ -5,7 +5,6 @@
 #include "agent/triggers/sensors/sensor.h"
 #include "agent/triggers/triggers.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "tests/lib/cases.h"
 
 static const char *const names[] = { "payload", "value", "topic", "headers", NULL };
@@ -383,17 +382,9 @@ TEST(long_conditions_end)
     }
     text[n - 1] = '1';
     assert_int_equal(trigger_compile_condition((struct str){ text, n }, names, &w, &e), -EINVAL);
-    for (long fault = 0;; fault++) {
-        mem_fail_after(fault, 1);
-        int rc =
-            trigger_compile_condition(STR("payload.n in [1, 12] and value > 80"), names, &w, &e);
-        mem_fail_after(-1, 0);
-        if (rc == 0) {
-            trigger_free_condition(w);
-            break;
-        }
-        assert_int_equal(rc, -ENOMEM);
-    }
+    assert_int_equal(
+        trigger_compile_condition(STR("payload.n in [1, 12] and value > 80"), names, &w, &e), 0);
+    trigger_free_condition(w);
 }
 
 /* ---- sensors ---- */

@@ -328,7 +328,7 @@ static struct tally play(uint64_t seed, uint64_t plain_us, uint64_t aes_us)
         const struct route_learn_config cfg = { .node = s.c[i].node.p,
                                                 .class_id = s.c[i].class_id.p,
                                                 .features = s.c[i].features };
-        assert_int_equal(route_learn_new(&cfg, &learn[i]), 0);
+        learn[i] = route_learn_new(&cfg);
     }
     for (unsigned run = 0; run < RUNS; run++) {
         route_learn_predict(learn[0],

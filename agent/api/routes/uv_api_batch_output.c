@@ -117,8 +117,8 @@ static bool read_up_to(struct reading *o, enum sandbox_stream s, size_t max, str
     while (o->rc == 0 && n != 0 && to->len <= max) {
         const size_t piece = bytes_of(&o->run, s) < SMALL_CHUNK ? SMALL_CHUNK : CHUNK;
         void *room = buf_reserve(to, piece);
-        o->rc =
-            room != NULL ? sandbox_output_read(o->out, s, &o->pos, room, piece, &n, NULL) : -ENOMEM;
+        o->rc = room != NULL ? sandbox_output_read(o->out, s, &o->pos, room, piece, &n, NULL)
+                             : buf_error(to);
         if (o->rc == 0) {
             buf_grow(to, n);
         }
@@ -283,7 +283,7 @@ static void end_response(struct outputs *o)
         json_kv_bool(&w, "output_gone", true);
         json_w_end(&w);
         if (buf_addc(line, '\n') != 0) {
-            fail_response(o, -ENOMEM);
+            fail_response(o, buf_error(line));
             return;
         }
         if (!http_res_write(o->call->req, line->data, line->len)) {
@@ -480,9 +480,6 @@ static bool begin(struct outputs *o, const struct answer_error *error, const str
         return false;
     }
     o->marks = api_state_alloc(c, batch->batch_len, NULL);
-    if (o->marks == NULL) {
-        return false;
-    }
     o->len = batch->batch_len;
     o->from = o->done = o->found = o->wish.first < o->len ? o->wish.first : o->len;
     memset(o->marks, MARK_DONE, o->from);

@@ -178,18 +178,11 @@ void api_events(struct api_call *c)
         return;
     }
     f = api_state_new(c, sizeof *f, NULL);
-    if (f == NULL) {
-        return;
-    }
     f->call = c;
     if (!feed_query(c, f, &last)) {
         return;
     }
     f->reader = feed_open(c->api->node, feed_new, f);
-    if (f->reader == NULL) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return;
-    }
     f->pos = feed_begin(c->api->node, last, &whole);
     scope_hook_add(c->scope, &f->end, feed_ended, f);
     c->on_stop = feed_stop;

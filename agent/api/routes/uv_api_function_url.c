@@ -136,15 +136,13 @@ static void on_changed(struct api_call *c, const struct run *run)
         return;
     }
     struct reading *r = api_state_new(c, sizeof *r, reading_release);
-    if (r != NULL) {
-        r->from = (struct api_output){
-            .dirs = c->api->node->dirs, .id = run->id, .attempt = run->attempt, .read = work_read
-        };
-        r->of = of;
-        r->is_empty = run->output_bytes == 0;
-        runs_note_result_read(c->api->node, run->id);
-        api_output_read(&c->state, was_read, c);
-    }
+    r->from = (struct api_output){
+        .dirs = c->api->node->dirs, .id = run->id, .attempt = run->attempt, .read = work_read
+    };
+    r->of = of;
+    r->is_empty = run->output_bytes == 0;
+    runs_note_result_read(c->api->node, run->id);
+    api_output_read(&c->state, was_read, c);
 }
 
 void api_function_url_result(struct api_call *c, const struct run *run, uint64_t wait_ms,
@@ -153,9 +151,6 @@ void api_function_url_result(struct api_call *c, const struct run *run, uint64_t
     const bool may_read = api_reader_admit(c); /* Pool: each token prefix gets only its share. */
     struct waiting *v = api_state_new(c, sizeof *v, NULL);
 
-    if (v == NULL) {
-        return;
-    }
     v->id = run->id;
     (void)snprintf(v->path, sizeof v->path, "/v1/hooks/%s/%.*s", run->job, STR_ARG(hook));
     api_due_set(c, wait_ms, on_due);

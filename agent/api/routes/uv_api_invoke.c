@@ -129,8 +129,8 @@ static int stream_read(struct sandbox_output *out, enum sandbox_stream stream, u
 
     while (n != 0 && to->len < most) {
         void *room = buf_reserve(to, CHUNK);
-        int rc =
-            room == NULL ? -ENOMEM : sandbox_output_read(out, stream, &pos, room, CHUNK, &n, NULL);
+        int rc = room == NULL ? buf_error(to)
+                              : sandbox_output_read(out, stream, &pos, room, CHUNK, &n, NULL);
         if (rc != 0) {
             return rc;
         }
@@ -327,9 +327,6 @@ static void wait_begin(struct api_call *c, const struct run *run, bool replayed,
     }
     api_audit_accepted(c, run, 200);
     struct invoke *v = api_state_new(c, sizeof *v, NULL);
-    if (v == NULL) {
-        return;
-    }
     v->id = run->id;
     memcpy(v->hash, hash, sizeof v->hash);
     INSIST(api_invoke_wishes(c->head, &v->wishes, NULL) == 0); /* api_invoke() has checked them */

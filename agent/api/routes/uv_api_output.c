@@ -550,9 +550,6 @@ static bool peer_ask(struct follow *f)
     write_target(f, &target);
     f->up = http_call_new(peer_get_stream_client(c->api->node), &to, "GET", buf_cstr(&target),
                           UINT64_MAX, &events);
-    if (f->up == NULL) {
-        return false;
-    }
     peer_add_node_header(c->api->node, f->up);
     http_call_header(f->up, "Agent-Hop", "guest");
     http_call_send(f->up);
@@ -781,9 +778,10 @@ static void follow_start(struct follow *f)
 static struct follow *follow_new(struct api_call *c)
 {
     struct follow *f = api_reader_new(c, sizeof(*f), NULL);
-    if (f == NULL || (f->source = api_state_alloc(c, sizeof(*f->source), source_release)) == NULL) {
+    if (f == NULL) {
         return NULL;
     }
+    f->source = api_state_alloc(c, sizeof(*f->source), source_release);
     f->source->dirs = c->api->node->dirs;
     f->call = c;
     f->remote_attempt = str_eqs(http1_header(c->head, "Agent-Hop"), "guest");

@@ -39,12 +39,8 @@ void api_advice(struct api_call *c)
     double peak_runs;
 
     json_w_init(&w, &b, false);
-    if (runs_get_peak_hour_load(c->api->node, &peak_runs) != 0 ||
-        learn_advice_json(c->api->node, peak_runs, &w) != 0) {
-        buf_release(&b);
-        api_fail(c, 503, "queue_full", "out of memory");
-        return;
-    }
+    runs_get_peak_hour_load(c->api->node, &peak_runs);
+    learn_advice_json(c->api->node, peak_runs, &w);
     api_send_json(c, 200, &b);
 }
 

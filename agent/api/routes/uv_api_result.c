@@ -280,11 +280,8 @@ void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, con
 {
     const bool may_read = api_reader_admit(c);
     struct result *r = api_state_new(c, sizeof *r, NULL);
-    struct reading *job = r != NULL ? api_state_alloc(c, sizeof *job, reading_release) : NULL;
+    struct reading *job = api_state_alloc(c, sizeof *job, reading_release);
 
-    if (job == NULL) {
-        return;
-    }
     *job = (struct reading){ .from = { .dirs = c->api->node->dirs,
                                        .id = run->id,
                                        .attempt = run->attempt,

@@ -91,7 +91,7 @@ static void put_previewed(void *arg, const struct answer_error *error, struct st
     if (error != NULL) {
         api_fail_node(c, error);
     } else if (json_parse(text.p, text.n, &api_merge_limits, &preview, NULL) != 0) {
-        api_fail(c, 503, "queue_full", "out of memory");
+        api_fail(c, 500, "internal", "cannot read the job's history");
     } else if (!r->is_forced && json_get(json_root(preview), "missing") != NULL) {
         api_fail(c, 409, "revision_incomplete",
                  "revision %u needs the %s, which is gone: restore it, or use 'agent rollback "
@@ -118,7 +118,7 @@ static void restore_revision(struct rollback *r, struct digest ran)
     }
     job_write_again(&r->document, r->revision, &n->settings, image);
     if (json_parse(r->document.data, r->document.len, &api_merge_limits, &doc, NULL) != 0) {
-        api_fail(c, 503, "queue_full", "out of memory");
+        api_fail(c, 500, "internal", "cannot read the job's history");
         return;
     }
     const struct node_preview_args args = { .document = json_root(doc) };
@@ -155,7 +155,7 @@ static void choose_image(void *arg, struct str merged)
 
     take_back_state(r);
     if (json_parse(merged.p, merged.n, &api_merge_limits, &list, NULL) != 0) {
-        api_fail(r->call, 503, "queue_full", "out of memory");
+        api_fail(r->call, 500, "internal", "cannot read the job's history");
         return;
     }
     for (const struct json *run = json_first(json_root(list), "runs");
@@ -275,7 +275,7 @@ static void choose_revision(void *arg, struct str merged)
 
     take_back_state(r);
     if (json_parse(merged.p, merged.n, &api_merge_limits, &r->list, NULL) != 0) {
-        api_fail(c, 503, "queue_full", "out of memory");
+        api_fail(c, 500, "internal", "cannot read the job's history");
         return;
     }
     const struct json *first = json_first(json_root(r->list), "revisions");
@@ -347,7 +347,7 @@ void api_job_rollback(struct api_call *c)
     if (!api_query_known(c, names)) {
         return;
     }
-    struct rollback *r = base_alloc(scope_of(c), sizeof *r, release_rollback);
+    struct rollback *r = scope_alloc(scope_of(c), sizeof *r, release_rollback);
     *r = (struct rollback){ .call = c, .document = BUF_INIT(API_JSON_MAX) };
     c->state = r;
     if (api_query_u64(c->head->query, "to", 1, INT32_MAX, 0, &r->to, &e) != 0 ||

@@ -139,9 +139,6 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
 void api_submit_await_record(struct api_call *c, const struct run *run, uint64_t wait_ms)
 {
     struct submit *s = api_state_new(c, sizeof(*s), NULL);
-    if (s == NULL) {
-        return;
-    }
     s->call = c;
     s->wait_s = (int64_t)(wait_ms / 1000);
     s->is_batch = run_is_batch(run);
@@ -324,9 +321,6 @@ static struct submit *submit_new(struct api_call *c)
         return NULL;
     }
     struct submit *s = api_state_new(c, sizeof(*s), NULL);
-    if (s == NULL) {
-        return NULL;
-    }
     s->call = c;
     s->key = key;
     s->wait_s = api_prefer_wait(c->head, http->wait_max_ms / 1000);
@@ -352,10 +346,8 @@ static bool query_read(struct api_call *c, const char *name, char **ret)
         return false;
     }
     *ret = api_state_alloc(c, strlen(text) + 1, NULL);
-    if (*ret != NULL) {
-        memcpy(*ret, text, strlen(text));
-    }
-    return *ret != NULL;
+    memcpy(*ret, text, strlen(text));
+    return true;
 }
 
 static bool spec_read(struct submit *s)

@@ -150,7 +150,7 @@ void api_summary_list(struct api_call *c)
         return;
     }
     struct summaries *s = api_state_new(c, sizeof *s, release_summaries);
-    if (s != NULL && add_lists(c, "jobs", (size_t)limit) && add_lists(c, "ids", (size_t)limit)) {
+    if (add_lists(c, "jobs", (size_t)limit) && add_lists(c, "ids", (size_t)limit)) {
         buf_init(&s->text, API_JSON_MAX);
         json_w_begin(&s->json, &s->text);
         json_kv_obj(&s->json, "lists");

@@ -229,11 +229,6 @@ void api_terminal_began(void *arg, const struct run *run, int fd)
     struct api *a = arg;
     struct api_terminal *t = scope_open(&a->scope, sizeof *t, NULL);
 
-    if (t == NULL) {
-        (void)shutdown(fd, SHUT_RDWR);
-        fd_close(fd);
-        return;
-    }
     t->run = run->id;
     memcpy(t->job, run->job, sizeof t->job);
     (void)str_copy(t->token, sizeof t->token, cause.token);

@@ -23,43 +23,34 @@
 struct gather {
     struct token_table *table;
     unsigned bad, clashing;
-    int rc;
 };
 
 static void gather_row(void *arg, struct str name, struct str line)
 {
     struct gather *g = arg;
     struct token t;
-    if (g->rc != 0) {
-        return;
-    }
     if (token_line_parse(str_trim(line), &t, NULL) != 0 || !str_eqs(name, t.name)) {
         g->bad++; /* written by a newer release, or by a faulty member */
         return;
     }
     int rc = token_table_add(g->table, &t, NULL);
     g->clashing += rc == -EEXIST || rc == -E2BIG ? 1 : 0;
-    g->rc = rc == -ENOMEM ? rc : 0;
 }
 
 /* Builds one table from the file's tokens, the tenants of [logins] and the cluster's tokens. */
 static int tokens_gather(struct api *a, struct token_table **ret)
 {
     struct gather g = { .table = token_table_new() };
-    if (g.table == NULL) {
-        return -ENOMEM;
+    int rc = 0;
+    for (size_t i = 0; i < token_table_len(a->file_tokens) && rc == 0; i++) {
+        rc = token_table_add(g.table, token_table_at(a->file_tokens, i), NULL);
     }
-    for (size_t i = 0; i < token_table_len(a->file_tokens) && g.rc == 0; i++) {
-        g.rc = token_table_add(g.table, token_table_at(a->file_tokens, i), NULL);
-    }
-    g.rc = g.rc == 0 ? api_login_add_tenants(a, g.table) : g.rc;
-    if (g.rc == 0) {
-        cluster_visit_tokens(a->node, gather_row, &g);
-    }
-    if (g.rc != 0) {
+    rc = rc == 0 ? api_login_add_tenants(a, g.table) : rc;
+    if (rc != 0) {
         g.table = token_table_free(g.table);
-        return g.rc;
+        return rc;
     }
+    cluster_visit_tokens(a->node, gather_row, &g);
     if (g.bad + g.clashing > 0) {
         log_warn("tokens: %u of the cluster's tokens cannot be read by this node, and %u "
                  "duplicate the name or the hash of another token",
@@ -380,9 +371,6 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
         return;
     }
     struct made *m = api_state_new(c, sizeof(*m), made_wipe);
-    if (m == NULL) {
-        return;
-    }
     int rc = api_token_parse(body, sys_wall_us(), &m->token, &hashed, &e);
     if (rc == -EINVAL) {
         api_fail(c, 422, "invalid_token", "%s", e.text);

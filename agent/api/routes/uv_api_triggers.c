@@ -427,13 +427,9 @@ static void events_body(void *arg, struct http_req *req, int status, struct str 
         return;
     }
     struct trigger_cloudevent *events = mem_calloc(TRIGGER_EVENT_BATCH_MAX, sizeof *events);
-    if (events == NULL) {
-        api_fail(c, 503, "no_memory", "no memory for the events");
-        return;
-    }
     int n = events_read(c, body, events, &e);
     if (n < 0) {
-        api_fail(c, n == -ENOMEM ? 503 : 400, "bad_event", "%s", err_text(&e));
+        api_fail(c, 400, "bad_event", "%s", err_text(&e));
     } else {
         triggers_receive_events(c->api->node, &c->caller, str_of(api_tenant_jobs(c, wanted)),
                                 c->head, events, (size_t)n, api_answer_accepted, c);

@@ -72,11 +72,7 @@ int cli_ca_add(struct cli_ca_list *list, const struct cli_ca_entry *entry, struc
     }
     if (list->len == list->cap) {
         size_t cap = list->cap == 0 ? 16 : list->cap * 2;
-        struct cli_ca_entry *items = mem_realloc(list->items, cap * sizeof(*items));
-        if (items == NULL) {
-            return err_set(e, -ENOMEM, "cannot list certificates");
-        }
-        list->items = items;
+        list->items = mem_realloc(list->items, cap * sizeof(*list->items));
         list->cap = cap;
     }
     list->items[list->len++] = *entry;

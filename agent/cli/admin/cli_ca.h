@@ -36,10 +36,10 @@ struct cli_ca_list {
     size_t len, cap;
 };
 
-/* Parses the text of the file `issued` into *ret. On -EINVAL, -E2BIG or -ENOMEM, *ret is empty and
- * e says "issued:LINE: what is wrong". */
+/* Parses the text of the file `issued` into *ret. On -EINVAL or -E2BIG, *ret is empty and e says
+ * "issued:LINE: what is wrong". */
 int cli_ca_parse(struct str text, struct cli_ca_list *ret, struct err *e);
-/* Appends an entry. Returns 0, -ENOMEM or -E2BIG. */
+/* Appends an entry. Returns 0 or -E2BIG. */
 int cli_ca_add(struct cli_ca_list *list, const struct cli_ca_entry *entry, struct err *e);
 /* Removes the entries that the authority with the serial number `by` issued. */
 void cli_ca_drop(struct cli_ca_list *list, const char *by);

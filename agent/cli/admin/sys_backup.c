@@ -523,9 +523,6 @@ int cli_cmd_backup(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
     struct backup *b = mem_zalloc(sizeof(*b));
-    if (b == NULL) {
-        return cli_fail(CLI_EXIT_FAILED, "out of memory");
-    }
     b->out = -1;
     b->of_cluster = of_cluster;
     buf_init(&b->summary, 1024);

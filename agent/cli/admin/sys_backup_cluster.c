@@ -38,7 +38,7 @@ static int put_entry(struct saving *s, const char *name, struct str content, str
 static int blob_note(struct saving *s, const char *path, struct err *e)
 {
     char *copy = mem_strdup(path);
-    const int rc = copy != NULL ? map_add(&s->blobs, str_of(copy), copy) : -ENOMEM;
+    const int rc = map_add(&s->blobs, str_of(copy), copy);
 
     if (rc != 0) {
         mem_free(copy);

@@ -109,9 +109,6 @@ static int crl_of(const struct ca *ca, const char *serial, struct str cert, stru
 {
     struct sys_cert_revoked *list = mem_calloc(ca->list.len + 1, sizeof(*list));
     size_t n = 0;
-    if (list == NULL) {
-        return err_set(e, -ENOMEM, "cannot create a revocation list");
-    }
     for (size_t i = 0; i < ca->list.len; i++) {
         const struct cli_ca_entry *entry = &ca->list.items[i];
         if (entry->revoked_s != 0 && strcmp(entry->by, serial) == 0) {

@@ -168,8 +168,7 @@ static bool ask_place(struct attempt *a, struct str place, struct buf *out)
     struct err e = { .code = 0 };
     bool has_keys = false;
 
-    if (ctx == NULL ||
-        outbound_host_parse(place, SETTINGS_HTTP_PORT, ctx->host, sizeof ctx->host, &ctx->port) !=
+    if (outbound_host_parse(place, SETTINGS_HTTP_PORT, ctx->host, sizeof ctx->host, &ctx->port) !=
             0 ||
         getaddrinfo(ctx->host, NULL, &hints, &found) != 0) {
         (void)err_say(&e, -EHOSTUNREACH, "no address is known for '%.*s'",

@@ -281,7 +281,7 @@ int cli_cmd_join(struct cli_ctx *ctx)
     struct err e = { .code = 0 };
     size_t places = 0;
 
-    for (size_t i = 0; s != NULL && i < a->pos_len; i++) {
+    for (size_t i = 0; i < a->pos_len; i++) {
         if (!conf_is_override(a->pos[i]) && ++places == 1) {
             (void)snprintf(s->first, sizeof s->first, "--cluster.join=%s", a->pos[i]);
         }
@@ -439,9 +439,8 @@ int cli_cmd_init(struct cli_ctx *ctx)
     AUTO_SETUP struct setup *s = mem_zalloc(sizeof *s);
     struct err e = { .code = 0 };
 
-    if (s == NULL || init(ctx, s, &e) != 0) {
-        return cli_print(ctx,
-                         cli_fail(CLI_EXIT_FAILED, "%s", s != NULL ? e.text : "out of memory"));
+    if (init(ctx, s, &e) != 0) {
+        return cli_print(ctx, cli_fail(CLI_EXIT_FAILED, "%s", e.text));
     }
     if (cli_context_save(ctx, INIT_CONTEXT, str_of(s->keys.ring.authorities[0].cert), &e) != 0) {
         (void)cli_fail(0, "warning: root's login is not saved: %s", e.text);

@@ -330,9 +330,6 @@ int cli_cmd_restore(struct cli_ctx *ctx)
 {
     struct err e = { .code = 0 };
     struct restore *r = mem_zalloc(sizeof(*r));
-    if (r == NULL) {
-        return cli_fail(CLI_EXIT_FAILED, "out of memory");
-    }
     r->file = ctx->args.pos[0];
     r->in = r->dir = r->keys = -1;
     /* Load a given --config first, so that a mistake in it is reported before a large file is read.

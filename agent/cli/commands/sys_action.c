@@ -1,5 +1,4 @@
 /* The commands cancel, retry, pause, resume and drain; and config, which works locally. */
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -348,7 +347,7 @@ int cli_cmd_config(struct cli_ctx *ctx)
     const char *file = NULL;
     const char **overrides = mem_calloc(a->pos_len, sizeof(*overrides));
     size_t overrides_len = 0;
-    for (size_t i = 1; overrides != NULL && i < a->pos_len; i++) {
+    for (size_t i = 1; i < a->pos_len; i++) {
         if (conf_is_override(a->pos[i])) {
             overrides[overrides_len++] = a->pos[i];
         } else {
@@ -357,9 +356,7 @@ int cli_cmd_config(struct cli_ctx *ctx)
     }
     struct err e;
     struct settings *s = mem_zalloc(sizeof(*s));
-    int rc = s == NULL || overrides == NULL
-                 ? err_set(&e, -ENOMEM, "cannot check the settings")
-                 : cli_settings_load(file, overrides, overrides_len, s, &e);
+    int rc = cli_settings_load(file, overrides, overrides_len, s, &e);
     rc = rc == 0 ? cli_settings_check_variables(file, &e) : rc;
     rc = rc == 0 ? cli_config_words(s, &e) : rc;
     rc = rc == 0 ? ctx->files(s, &e) : rc;

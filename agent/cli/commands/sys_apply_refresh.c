@@ -105,9 +105,9 @@ static int refresh_image(struct cli_set *s, const char *job, struct str image, s
                        warning->len != 0 ? buf_cstr(warning) : "the node's answer ends too early");
     }
     char *key = mem_strndup(image.p, image.n);
-    if (key == NULL || map_add(&s->refreshed, (struct str){ key, image.n }, key) != 0) {
+    if (map_add(&s->refreshed, (struct str){ key, image.n }, key) != 0) {
         mem_free(key);
-        return err_set(e, -ENOMEM, "cannot store the name of an image");
+        return err_set(e, -ENOBUFS, "cannot store the name of an image");
     }
     return 1;
 }

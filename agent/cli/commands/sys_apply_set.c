@@ -57,9 +57,6 @@ int cli_set_add(struct cli_set *s, const char *file, const struct json *document
     struct cli_document *d = mem_zalloc(sizeof *d);
     struct json_w w;
 
-    if (d == NULL) {
-        return err_set(e, -ENOMEM, "cannot store a document");
-    }
     list_init(&d->link);
     list_init(&d->order);
     list_push_back(file != NULL ? &s->documents : &s->registered, &d->link);
@@ -82,9 +79,8 @@ int cli_set_add(struct cli_set *s, const char *file, const struct json *document
         return err_say(e, -EEXIST, "job '%s' has two documents, in %s and in %s", d->name,
                        other->file, d->file);
     }
-    if (d->name == NULL || (file != NULL && d->file == NULL) ||
-        map_add(&s->jobs, str_of(d->name), d) != 0) {
-        return err_set(e, -ENOMEM, "cannot store a document");
+    if (map_add(&s->jobs, str_of(d->name), d) != 0) {
+        return err_set(e, -ENOBUFS, "cannot store a document");
     }
     return json_parse(text.data, text.len, &limits, &d->doc, e);
 }

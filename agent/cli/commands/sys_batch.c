@@ -107,9 +107,6 @@ static int find_script(struct batch *b, struct err *e)
         mem_calloc((lists[0] != NULL ? lists[0]->count : 0) +
                        (lists[1] != NULL ? lists[1]->count : 0) + a->rest_len,
                    sizeof *words);
-    if (words == NULL) {
-        return err_set(e, -ENOMEM, "cannot read the job's command");
-    }
     const size_t before = add_words(job, "command", words, add_words(job, "entrypoint", words, 0));
     const size_t len = before + a->rest_len;
     for (size_t i = before; i < len; i++) {

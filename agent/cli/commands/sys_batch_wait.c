@@ -329,9 +329,7 @@ int cli_wait_batch(struct cli_ctx *ctx, const char *id, struct str lines, int si
          i++) {
         b.tags[i].n -= str_ends(b.tags[i], "\r") ? 1 : 0;
     }
-    int code = b.shown != NULL && (b.tags != NULL || !tags)
-                   ? wait(&b)
-                   : cli_fail(CLI_EXIT_AGENT, "out of memory; batch %s goes on", id);
+    int code = wait(&b);
     buf_release(&b.line);
     mem_free(b.shown);
     mem_free(b.tags);

@@ -44,7 +44,7 @@ static int keep_tail(void *arg, struct str data, struct err *e)
         }
         t->after_return = c == '\r';
     }
-    return buf_error(&t->lines) == 0 ? 0 : err_set(e, -ENOMEM, "cannot keep its lines");
+    return buf_error(&t->lines) == 0 ? 0 : err_set(e, -ENOBUFS, "cannot keep its lines");
 }
 
 /* Shows the end of stderr, or of stdout if that is text. `attempt` is 0 for the latest. Returns

@@ -127,7 +127,7 @@ static int save(const struct cli_ctx *ctx, const char *name, struct err *e)
     if (ctx->tls != NULL && cli_args_has(&ctx->args, "tls-pin")) {
         rc = buf_addstr(&pem, tls_context_pinned(ctx->tls)) == 0
                  ? 0
-                 : err_set(e, -ENOMEM, "cannot save the login");
+                 : err_set(e, -ENOBUFS, "cannot save the login");
     } else if (ctx->tls != NULL && ctx->ca != NULL) {
         rc = sys_read_file(AT_FDCWD, ctx->ca, pem.max, &pem, e);
     }

@@ -66,7 +66,7 @@ static int hold_next(struct payload *load, struct err *e)
 {
     buf_reset(&load->held);
     char *room = buf_reserve(&load->held, HELD_MAX);
-    ssize_t got = room != NULL ? 1 : -ENOMEM;
+    ssize_t got = 1;
     size_t len = 0;
 
     while (got > 0 && len < HELD_MAX) {

@@ -149,9 +149,7 @@ int cli_unpack(struct cli_ctx *ctx, const char *target, const char *dir)
     struct err e;
     int status = 0;
 
-    if (image_tar_new(&u.tar) != 0) {
-        return cli_fail(CLI_EXIT_FAILED, "out of memory");
-    }
+    u.tar = image_tar_new();
     int rc = cli_stream(ctx, &req, on_data, &u, &status, &e);
     rc = rc == 0 && !u.whole ? err_say(&e, -EBADMSG, "the node's tar file is cut short") : rc;
     rc = rc == 0 ? file_end(&u, &e) : rc;

@@ -64,11 +64,11 @@ static void hardware_rows(struct cli_doctor *d, const struct settings *s, const 
         .resctrl_any_fs = strcmp(resctrl, SETTINGS_RESCTRL_PATH) != 0,
         .data_dir = path,
     };
-    if (f != NULL && hardware_probe(f, &opt, &e) == 0) {
+    if (hardware_probe(f, &opt, &e) == 0) {
         cgroup_rows(d, f);
         processor_rows(d, f);
     } else {
-        cli_doctor_note(d, CLI_CHECK_CPU, CLI_WARN, "%s", f != NULL ? e.text : "out of memory");
+        cli_doctor_note(d, CLI_CHECK_CPU, CLI_WARN, "%s", e.text);
     }
     mem_free(f);
 }
@@ -168,26 +168,21 @@ int cli_cmd_doctor(struct cli_ctx *ctx)
     struct cli_doctor *d = mem_zalloc(sizeof(*d));
     struct settings *s = mem_zalloc(sizeof(*s));
     char path[SETTINGS_PATH_MAX];
-    int code = CLI_EXIT_FAILED;
-    if (d == NULL || s == NULL) {
-        code = cli_fail(CLI_EXIT_FAILED, "out of memory");
-    } else {
-        load(ctx, d, s);
-        const struct sys_obstacle obstacle = sys_environment_find_obstacle(s);
-        if (obstacle.is_fatal) {
-            d->why_skipped = geteuid() != 0 ? "needs root to try" : "not tried: no node can start";
-        }
-        sys_environment_find_existing_dir(s->node.data_dir, path);
-        cli_doctor_kernel(d, path, s->sandbox.uid_base);
-        cli_doctor_network(d, s);
-        check_pool(d, s);
-        hardware_rows(d, s, path);
-        cli_doctor_machine(d, s, path);
-        data_rows(ctx, d, s, path);
-        note_obstacle(d, &obstacle);
-        cli_doctor_view(d, &ctx->view);
-        code = cli_print(ctx, cli_doctor_exit(d));
+    load(ctx, d, s);
+    const struct sys_obstacle obstacle = sys_environment_find_obstacle(s);
+    if (obstacle.is_fatal) {
+        d->why_skipped = geteuid() != 0 ? "needs root to try" : "not tried: no node can start";
     }
+    sys_environment_find_existing_dir(s->node.data_dir, path);
+    cli_doctor_kernel(d, path, s->sandbox.uid_base);
+    cli_doctor_network(d, s);
+    check_pool(d, s);
+    hardware_rows(d, s, path);
+    cli_doctor_machine(d, s, path);
+    data_rows(ctx, d, s, path);
+    note_obstacle(d, &obstacle);
+    cli_doctor_view(d, &ctx->view);
+    const int code = cli_print(ctx, cli_doctor_exit(d));
     mem_free(d);
     mem_free(s);
     return code;

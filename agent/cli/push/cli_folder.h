@@ -61,7 +61,7 @@ const struct cli_entry *cli_folder_find_at_top(const struct cli_folder *f, const
 /* Has the scan left out the file with this path? name may be NULL. */
 bool cli_folder_is_left_out(const struct cli_folder *f, const char *name);
 /* Adds an entry with the type, mode, stamp and is_hidden of *x. The caller sets a directory's `end`
- * after adding its entries. Returns -ENOBUFS if there are too many entries, or -ENOMEM. */
+ * after adding its entries. Returns -ENOBUFS if there are too many entries. */
 int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str path,
                    struct str link);
 /* Assigns all entries to image layers, in cli_entry.layers. Afterwards entry 0, the folder itself,

@@ -26,8 +26,8 @@ struct cli_git_file {
 };
 
 /* Parses an index of version 2, 3 or 4 (gitformat-index(5)). hash_len is the length of the
- * repository's object names. Returns -EINVAL, -ENOTSUP for a split index, -ENOBUFS or -ENOMEM; *ret
- * is then empty. */
+ * repository's object names. Returns -EINVAL, -ENOTSUP for a split index or -ENOBUFS; *ret is then
+ * empty. */
 int cli_git_index_parse(struct str file, size_t hash_len, struct cli_git_index *ret, struct err *e);
 void cli_git_index_release(struct cli_git_index *index);
 /* Does git track this path, or a path below it? */

@@ -356,8 +356,8 @@ int cli_ignore_add(struct cli_ignore *ig, size_t dir_len, struct str file, struc
     if (buf_error(&ig->patterns) == -ENOBUFS) {
         return err_say(e, -E2BIG, "the patterns have over %d bytes", CLI_IGNORE_BYTES_MAX);
     }
-    const bool ok = buf_error(&ig->patterns) == 0 && buf_error(&ig->rules) == 0;
-    return ok ? 0 : err_set(e, -ENOMEM, "cannot read the patterns of the ignore file");
+    return buf_error(&ig->rules) == 0 ? 0
+                                      : err_say(e, -E2BIG, "the ignore file has too many patterns");
 }
 
 void cli_ignore_leave(struct cli_ignore *ig, size_t dir_len)

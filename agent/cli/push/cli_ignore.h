@@ -30,8 +30,8 @@ struct cli_ignore {
 void cli_ignore_init(struct cli_ignore *ig, bool docker);
 void cli_ignore_release(struct cli_ignore *ig);
 /* Adds the rules in the text of an ignore file. dir_len is the length of the file's directory,
- * including the final "/", in the paths that will be matched. Returns -EINVAL (e names the line),
- * -E2BIG or -ENOMEM. */
+ * including the final "/", in the paths that will be matched. Returns -EINVAL (e names the line) or
+ * -E2BIG. */
 int cli_ignore_add(struct cli_ignore *ig, size_t dir_len, struct str file, struct err *e);
 /* Call this on leaving a directory. Drops the rules that were added with this dir_len or a greater
  * one: those of the directory and its subdirectories. */

@@ -51,9 +51,6 @@ static int add_entry(struct cli_archive *a, const char *name, const char *link, 
     size_t name_n = strlen(name) + 1;
     size_t link_n = link != NULL ? strlen(link) + 1 : 0;
     struct entry *entry = mem_alloc(sizeof(*entry) + name_n + link_n);
-    if (entry == NULL) {
-        return err_set(e, -ENOMEM, "cannot read the archive");
-    }
     entry->offset = offset;
     entry->size = size;
     entry->link = link != NULL ? entry->name + name_n : NULL;
@@ -101,11 +98,9 @@ static int take_entry(struct cli_archive *a, const struct image_tar_entry *t, ui
 /* Reads through the tar file and indexes its members. */
 static int scan(struct cli_archive *a, struct err *e)
 {
-    AUTO_IMAGE_TAR struct image_tar *tar = NULL;
+    AUTO_IMAGE_TAR struct image_tar *tar = image_tar_new();
     AUTO_MEM char *piece = mem_alloc(CHUNK);
-    if (piece == NULL || image_tar_new(&tar) != 0) {
-        return err_set(e, -ENOMEM, "cannot read the archive");
-    }
+
     uint64_t at = 0; /* the file offset of the next chunk */
     for (;;) {
         ssize_t got = sys_pread_full(a->fd, piece, CHUNK, at);
@@ -151,8 +146,8 @@ static int spool(struct cli_archive *a, struct err *e)
 {
     AUTO_FD int scratch = cli_open_scratch(e);
     AUTO_MEM char *piece = mem_alloc(CHUNK);
-    if (scratch < 0 || piece == NULL) {
-        return scratch < 0 ? scratch : err_set(e, -ENOMEM, "cannot read the archive");
+    if (scratch < 0) {
+        return scratch;
     }
     ssize_t n;
     while ((n = cli_read(a->fd, piece, CHUNK)) > 0) {
@@ -197,9 +192,6 @@ int cli_archive_open(const char *path, struct cli_archive **ret, struct err *e)
 {
     AUTO_ARCHIVE struct cli_archive *a = mem_zalloc(sizeof(*a));
     struct stat st;
-    if (a == NULL) {
-        return err_set(e, -ENOMEM, "cannot open '%s'", path);
-    }
     map_init(&a->members, MEMBERS_MAX, sys_random_u64(), sys_random_u64());
     a->fd = -1;
     int rc = cli_open_input(path, &a->fd, e);
@@ -303,7 +295,7 @@ int cli_archive_read(const struct cli_archive *a, const char *name, size_t max, 
     }
     char *p = m.size <= max ? buf_reserve(out, (size_t)m.size) : NULL;
     if (p == NULL) {
-        rc = err_say(e, m.size <= max ? -ENOMEM : -E2BIG, "'%s' is too long", name);
+        rc = err_say(e, -E2BIG, "'%s' is too long", name);
     } else {
         ssize_t n = sys_pread_full(m.fd, p, (size_t)m.size, m.offset);
         if (n == (ssize_t)m.size) {

@@ -144,10 +144,6 @@ static void write_sorted(struct json_w *w, const struct json *v, struct buf *out
     }
     AUTO_MEM const struct json **members = mem_calloc(v->count + 1, sizeof(const struct json *));
     size_t len = 0;
-    if (members == NULL) {
-        out->error = -ENOMEM;
-        return;
-    }
     JSON_EACH (m, v) {
         members[len++] = m;
     }

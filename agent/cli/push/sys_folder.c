@@ -212,12 +212,12 @@ static int scan_dir(struct scan *s, int dir, size_t dir_len, struct cli_verdict 
 {
     AUTO_BUF struct buf names = BUF_INIT(NAMES_MAX);
     const ptrdiff_t n = names_read(dir, &names);
-    AUTO_MEM const char **sorted = n >= 0 ? mem_calloc((size_t)n + 1, sizeof *sorted) : NULL;
 
-    if (sorted == NULL) {
-        return err_set(e, n < 0 ? (int)n : -ENOMEM, "cannot list './%.*s'",
-                       (int)(dir_len - s->filter.top_len), s->filter.path + s->filter.top_len);
+    if (n < 0) {
+        return err_set(e, (int)n, "cannot list './%.*s'", (int)(dir_len - s->filter.top_len),
+                       s->filter.path + s->filter.top_len);
     }
+    AUTO_MEM const char **sorted = mem_calloc((size_t)n + 1, sizeof *sorted);
     for (size_t i = 0, at = 0; i < (size_t)n; i++) {
         sorted[i] = names.data + at;
         at += strlen(sorted[i]) + 1;

@@ -202,9 +202,6 @@ static int hash_layer(const struct cli_layer *layer, struct digest_ctx *hash,
     struct reader r = reader_of(layer);
     ssize_t n;
 
-    if (piece == NULL) {
-        return err_set(e, -ENOMEM, "cannot pack the files");
-    }
     for (ret->size = 0; (n = reader_read(&r, piece, CHUNK, e)) > 0; ret->size += (uint64_t)n) {
         digest_ctx_update(hash, piece, (size_t)n);
     }

@@ -111,12 +111,12 @@ static void start_record(struct listing *l, const struct image_tar_entry *t, str
 
 int cli_install_list_files(int layer, struct str at, struct buf *out, struct err *e)
 {
-    AUTO_IMAGE_TAR struct image_tar *tar = NULL;
+    AUTO_IMAGE_TAR struct image_tar *tar = image_tar_new();
     AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
     AUTO_MEM char *piece = mem_alloc(CHUNK);
     int rc = IMAGE_TAR_MORE;
 
-    if (piece == NULL || image_tar_new(&tar) != 0 || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
+    if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
         return err_set(e, -ENOMEM, "cannot list the installed files");
     }
     struct listing l = { .out = out, .hash = hash };
@@ -171,7 +171,7 @@ static bool has_content(const struct cli_install_args *args, const struct cli_en
     if (x->type == USTAR_DIR) {
         return str_eqs(content, DIRECTORY);
     }
-    if (piece == NULL || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
+    if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
         return false;
     }
     if (x->type == USTAR_LINK) {

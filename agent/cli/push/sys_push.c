@@ -399,7 +399,7 @@ static int measure(struct push *p, const char *member, bool is_layer, struct ima
     AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
     AUTO_MEM unsigned char *piece = mem_alloc(CHUNK);
     struct cli_member m = { .fd = -1 };
-    if (piece == NULL || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
+    if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
         return err_set(e, -ENOMEM, "cannot read the archive");
     }
     int rc = cli_archive_member(p->archive, member, &m, e);
@@ -461,9 +461,6 @@ static int push_saved_one(struct push *p, const struct image_saved *image, struc
 {
     struct image_descriptor config;
     AUTO_MEM struct image_descriptor *layers = mem_calloc(image->layers.n + 1, sizeof(*layers));
-    if (layers == NULL) {
-        return err_set(e, -ENOMEM, "cannot push the image");
-    }
     int rc = measure(p, image->config, false, &config, e);
     for (size_t i = 0; i < image->layers.n && rc == 0; i++) {
         rc = measure(p, image->layers.v[i], true, &layers[i], e);

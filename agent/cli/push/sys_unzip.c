@@ -122,9 +122,6 @@ int cli_unzip(int in_fd, int out_fd, bool *ret_compressed, struct err *e)
         return 0;
     }
     struct unzip *u = mem_alloc(sizeof(*u));
-    if (u == NULL) {
-        return err_set(e, -ENOMEM, "cannot unpack the archive");
-    }
     u->in_fd = in_fd;
     u->out_fd = out_fd;
     int rc = refill(u, e);

@@ -88,7 +88,7 @@ int invoke_client_context(const struct run *run, const struct job *job, struct b
         return 0;
     }
     if (spec_context(run, job, &variables) != 0) {
-        return -ENOMEM;
+        return -EINVAL;
     }
     (void)buf_adds(out, "{\"custom\":{");
     for (struct str rest = buf_str(&variables); invoke_next_variable(&rest, &name, &value);) {
@@ -158,7 +158,7 @@ int invoke_trailer_error(struct str body, struct str type, struct sandbox_mask *
     char *bytes = mem_alloc(body.n + 1);
     size_t n = 0;
 
-    if (bytes == NULL || base64_read(body, bytes, body.n, &n) != 0) {
+    if (base64_read(body, bytes, body.n, &n) != 0) {
         n = 0;
     }
     const int exit_code = invoke_error((struct str){ bytes, n }, type, mask, detail, cap);

@@ -40,7 +40,7 @@ enum invoke_route invoke_route_of(struct str method, struct str path, struct str
 /* Appends Lambda's client context, {"custom": {"CE_TYPE": …}}, in ASCII. It has the per-run
  * variables that a run without a worker gets in its environment. Appends nothing for a plain call
  * without any context. A variable that does not fit is left out, and AGENT_CONTEXT_TRUNCATED is
- * set. -ENOMEM. */
+ * set. */
 int invoke_client_context(const struct run *run, const struct job *job, struct buf *out);
 
 /* Parses an error that a worker has posted; `type` is the value of the error-type header, if any.
@@ -113,7 +113,7 @@ void invoke_event_shutdown(const char *reason, uint64_t deadline_ms, struct buf 
 /* ---- invoke_http.c ---- */
 
 /* Appends the request line and headers of the POST that delivers the run's payload. `begin` is the
- * start of the payload, from which the content type may be guessed. -ENOMEM. */
+ * start of the payload, from which the content type may be guessed. */
 int invoke_request_head(const struct run *run, const struct job *job, int64_t now_us,
                         struct str begin, struct buf *out);
 /* Returns the run's exit code for a worker's HTTP status, and writes the run's detail. */

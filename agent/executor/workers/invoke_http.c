@@ -171,7 +171,7 @@ int invoke_request_head(const struct run *run, const struct job *job, int64_t no
     char time[TIME_TEXT_CAP];
 
     if (spec_context(run, job, &variables) != 0) {
-        return -ENOMEM;
+        return -EINVAL;
     }
     (void)buf_adds(out, "POST ");
     add_target(out, job);

@@ -70,7 +70,7 @@ static void dial_free(struct dial *d)
 
 static struct dial *dial_new(struct executor_worker *w, struct invocation *v)
 {
-    struct dial *d = base_new(sizeof *d, "a connection to a worker");
+    struct dial *d = mem_zalloc(sizeof *d);
 
     d->worker = w;
     d->invocation = v;
@@ -350,12 +350,10 @@ void dial_hand(struct invocation *v)
     const struct str begin = fd >= 0 && sys_pread_full(fd, &first, 1, 0) == 1
                                  ? (struct str){ &first, 1 }
                                  : buf_str(&payload);
-    if (invoke_request_head(&a->run, a->doc->job, v->result.started_wall_us, begin, &d->request) !=
-            0 ||
-        buf_addstr(&d->request, buf_str(&payload)) != 0 ||
-        http1_new(HTTP1_RESPONSE, &d->answer) != 0) {
-        base_out_of_memory("a request to a worker");
-    }
+    INSIST(invoke_request_head(&a->run, a->doc->job, v->result.started_wall_us, begin,
+                               &d->request) == 0);
+    INSIST(buf_addstr(&d->request, buf_str(&payload)) == 0);
+    d->answer = http1_new(HTTP1_RESPONSE);
     dial_begin(d);
 }
 

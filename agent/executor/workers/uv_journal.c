@@ -66,7 +66,7 @@ static void job_release(void *p)
 struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
                             void (*on_room)(void *arg), void *arg)
 {
-    struct journal *j = base_open(&n->scope, sizeof *j, journal_release);
+    struct journal *j = scope_open(&n->scope, sizeof *j, journal_release);
 
     j->store = n->store;
     j->began_us = sys_mono_us();
@@ -75,7 +75,7 @@ struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
     buf_init(&j->gathered, SIZE_MAX / 2);
     j->pull.pipe = -1;
     INSIST(uv_mutex_init(&j->pull.lock) == 0);
-    j->job = base_alloc(scope_of(j), sizeof *j->job, job_release);
+    j->job = scope_alloc(scope_of(j), sizeof *j->job, job_release);
     *j->job = (struct write_job){ .dir = n->dirs.answers,
                                   .id = id,
                                   .attempt = attempt,
@@ -218,10 +218,8 @@ void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes
         j->began_us = sys_mono_us(); /* the run's end is about to follow its answer */
     }
     j->bytes += bytes.n;
-    if (sandbox_piece_add(&j->gathered, &(struct sandbox_piece){ stream, sys_wall_us(), bytes }) !=
-        0) {
-        base_out_of_memory("a worker's output");
-    }
+    const struct sandbox_piece piece = { stream, sys_wall_us(), bytes };
+    INSIST(sandbox_piece_add(&j->gathered, &piece) == 0);
     if (j->gathered.len >= EAGER_BYTES) {
         journal_flush(j);
     }

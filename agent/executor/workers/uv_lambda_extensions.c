@@ -47,7 +47,7 @@ static size_t count_of(const struct executor_worker *w)
 static struct extension *extension_add(struct executor_worker *w, struct str name)
 {
     if (w->extensions == NULL) {
-        w->extensions = base_new(sizeof *w->extensions, "a worker's extensions");
+        w->extensions = mem_zalloc(sizeof *w->extensions);
     }
     if (w->extensions->len == SANDBOX_EXTENSIONS_MAX) {
         return NULL;
@@ -149,9 +149,7 @@ static void report(struct executor_worker *w, uint8_t wanted, struct str event)
             }
             x->has_missed = true;
         }
-        if (buf_addf(&x->queue, "%.*s\n", STR_ARG(event)) != 0) {
-            base_out_of_memory("an event for an extension");
-        }
+        INSIST(buf_addf(&x->queue, "%.*s\n", STR_ARG(event)) == 0);
         deliver(x);
     }
 }

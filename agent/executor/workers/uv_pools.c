@@ -53,7 +53,7 @@ static void pool_follow(struct executor_pool *p)
 static struct executor_pool *pool_new(struct node *n, const struct digest *key, struct doc *doc)
 {
     const struct job_worker *wishes = &doc->job->worker;
-    struct executor_pool *p = base_new(sizeof *p, "a pool of workers");
+    struct executor_pool *p = mem_zalloc(sizeof *p);
 
     worker_pool_init(&p->rules, &workers_of(n)->rules);
     p->rules.max_runs = wishes->max_runs;
@@ -66,9 +66,7 @@ static struct executor_pool *pool_new(struct node *n, const struct digest *key, 
     p->failure.result = (struct sandbox_result){ .reason = SANDBOX_EXIT,
                                                  .exit_code = 1,
                                                  .text = "its workers end soon after their start" };
-    if (map_add(&workers_of(n)->pools, key_of(&p->key), p) != 0) {
-        base_out_of_memory("a pool of workers");
-    }
+    INSIST(map_add(&workers_of(n)->pools, key_of(&p->key), p) == 0);
     return p;
 }
 
@@ -91,9 +89,7 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
 {
     struct digest key;
 
-    if (spec_worker_key(run, doc->job, secrets, devices, &key) != 0) {
-        base_out_of_memory("the key of a worker");
-    }
+    INSIST(spec_worker_key(run, doc->job, secrets, devices, &key) == 0);
     struct executor_pool *known = map_get(&workers_of(n)->pools, key_of(&key));
     struct executor_pool *p = known != NULL ? known : pool_new(n, &key, doc);
     const struct run_limits before = p->run.limits;
@@ -109,7 +105,7 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
                                           capacity_disk_of(&p->run.limits) };
     if (known == NULL && devices.n != 0) {
         p->rules.has_devices = true;
-        p->devices = base_new(devices.n + 1, "a pool of workers");
+        p->devices = mem_zalloc(devices.n + 1);
         memcpy(p->devices, devices.p, devices.n);
     }
     if (known == NULL) {

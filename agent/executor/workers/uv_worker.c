@@ -37,9 +37,7 @@ static struct journal *journal_of(const struct executor_worker *w)
 static void make_mask(struct executor_worker *w, struct str secrets)
 {
     w->is_mask_made = true;
-    if (sandbox_mask_add_encoded(&w->mask, secrets) != 0) {
-        base_out_of_memory("the mask of a worker's secrets");
-    }
+    INSIST(sandbox_mask_add_encoded(&w->mask, secrets) == 0);
 }
 
 /* A restart of the agent loses the mask of a worker that goes on running. The mask is then made
@@ -52,9 +50,8 @@ struct sandbox_mask *executor_worker_get_mask(struct executor_worker *w)
         AUTO_WIPED struct buf secret = BUF_INIT(2 * CLUSTER_SECRET_MAX);
         struct str name;
         const struct str file = job_secret_file(job->secrets.v[i], &name);
-        if (cluster_secret_get(w->pool->node, name, &secret, NULL) == 0 &&
-            sandbox_mask_add(&w->mask, file, buf_str(&secret)) != 0) {
-            base_out_of_memory("the mask of a worker's secrets");
+        if (cluster_secret_get(w->pool->node, name, &secret, NULL) == 0) {
+            INSIST(sandbox_mask_add(&w->mask, file, buf_str(&secret)) == 0);
         }
     }
     w->is_mask_made = true;
@@ -319,7 +316,7 @@ static void on_closed(struct loop_owner *o)
 struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid id)
 {
     struct node *n = p->node;
-    struct executor_worker *w = base_new(sizeof *w, "a worker");
+    struct executor_worker *w = mem_zalloc(sizeof *w);
 
     worker_add(&w->rules, &p->rules, sys_mono_us());
     list_push_back(&workers_of(n)->live, &w->link);

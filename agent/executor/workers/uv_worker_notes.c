@@ -130,8 +130,8 @@ static void recovered_add(struct node *n, struct ulid id, uint32_t attempt)
 {
     const struct executor_recovered r = { id, attempt };
 
-    if (attempt != 0 && buf_add(&workers_of(n)->recovered, &r, sizeof r) != 0) {
-        base_out_of_memory("the runs from before the restart");
+    if (attempt != 0) {
+        INSIST(buf_add(&workers_of(n)->recovered, &r, sizeof r) == 0);
     }
 }
 
@@ -164,9 +164,6 @@ static void load_one(void *arg, const char *name, struct str text)
         return;
     }
     struct doc *doc = doc_new(TAKE(o.job));
-    if (doc == NULL) {
-        base_out_of_memory("a worker from before the restart");
-    }
     executor_devices_read(n, id, 1, &devices);
     struct executor_worker *w =
         executor_worker_new(executor_pool_of(n, &o.run, doc, secrets, buf_str(&devices)), id);

@@ -3,6 +3,7 @@
 
 #include "agent/executor/workers/uv_workers_internal.h"
 #include "agent/jobs/run_filter.h"
+#include "common/mem.h"
 #include "common/sys/sys.h"
 
 /* ---- ended workers ---- */
@@ -13,7 +14,7 @@ void executor_worker_remember(const struct executor_worker *w)
     struct executor_workers *all = workers_of(n);
 
     if (all->ended == NULL) {
-        all->ended = base_new(WORKERS_ENDED_MAX * sizeof all->ended[0], "ended workers");
+        all->ended = mem_zalloc(WORKERS_ENDED_MAX * sizeof all->ended[0]);
     }
     struct executor_worker_facts *f = &all->ended[all->ended_len++ % WORKERS_ENDED_MAX];
     if (!ulid_is_zero(f->id)) {

@@ -144,7 +144,7 @@ static const struct supply_worker_hooks supply_hooks = {
 
 static int start(struct node *n, struct err *e)
 {
-    struct executor_workers *all = base_new(sizeof *all, "the workers");
+    struct executor_workers *all = mem_zalloc(sizeof *all);
     const struct map *keyed = &n->executor->by_run;
 
     n->executor->workers = all;

@@ -126,7 +126,7 @@ static int take(struct str s, char **ret, struct err *e)
         return err_say(e, -EINVAL, "its user, password or token is too long or contains NUL");
     }
     *ret = mem_strndup(s.n > 0 ? s.p : "", s.n);
-    return *ret == NULL ? err_set(e, -ENOMEM, "cannot read a login for a registry") : 0;
+    return 0;
 }
 
 /* Copies a user and a password into *l. By Docker's convention, the user name "<token>" means that
@@ -146,7 +146,7 @@ static int take_auth(struct str text, struct image_login *l, struct err *e)
     size_t n = 0;
     int r = base64_decode(text, &both, &n);
     if (r < 0) {
-        return r == -ENOMEM ? r : err_say(e, -EINVAL, "'auth' is not base 64");
+        return err_say(e, -EINVAL, "'auth' is not base 64");
     }
     struct str pair = { both, n };
     ptrdiff_t colon = str_find(pair, ':');
@@ -180,7 +180,7 @@ static int parse(struct str text, struct json_doc **ret, struct err *e)
 {
     int r = json_parse(text.p, text.n, NULL, ret, e);
     if (r < 0) {
-        return r == -ENOMEM ? r : -EINVAL;
+        return -EINVAL;
     }
     const struct json *auths = json_get(json_root(*ret), "auths");
     if (json_root(*ret)->type != JSON_OBJECT || (auths != NULL && auths->type != JSON_OBJECT)) {

@@ -50,7 +50,7 @@ struct image_origins {
 
 int image_origins_new(const struct image_fetch_request *req, struct image_origins **ret);
 /* Returns new origins: first old->v[keep], then the other members that have the image now. Returns
- * NULL if the fetcher has no list_holders, if no holder is known, or if out of memory. */
+ * NULL if the fetcher has no list_holders, if no holder is known. */
 struct image_origins *image_origins_relist(const struct image_fetcher *f,
                                            const struct image_origins *old, size_t keep);
 /* Returns the position of the origin with this host and port, or -1. */
@@ -92,8 +92,7 @@ struct image_ask_events {
 };
 
 /* Starts a GET of the path `target` at the registry origins->v[i]. `from` is the start offset for a
- * Range header, or 0 for the whole body. accept may be NULL. Events come from the loop. Returns
- * NULL if out of memory. */
+ * Range header, or 0 for the whole body. accept may be NULL. Events come from the loop. */
 struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins *origins, size_t i,
                                   const char *target, const char *accept, uint64_t from,
                                   uint64_t body_max, const struct image_ask_events *ev);
@@ -131,7 +130,7 @@ typedef void image_token_fn(void *arg, int rc, int status, const char *why, uint
 
 /* Requests a Bearer token from the service named in c, the WWW-Authenticate challenge that the
  * registry at `from` has sent. fn is called from the loop. *o must outlive the request. Returns
- * -EACCES if the request cannot be made, or -ENOMEM. */
+ * -EACCES if the request cannot be made. */
 int image_token_start(struct image_fetcher *f, struct image_origin *o, const struct image_url *from,
                       const struct image_challenge *c, image_token_fn *fn, void *arg,
                       struct image_token **ret, struct err *e);

@@ -310,8 +310,7 @@ int image_token_url(const struct image_challenge *c, const char *repository, con
     }
     add_scope(&path, c, repository);
     if (buf_error(&path) < 0) {
-        return err_say(e, buf_error(&path) == -ENOMEM ? -ENOMEM : -EINVAL,
-                       "the URL of the registry's token service is too long");
+        return err_say(e, -EINVAL, "the URL of the registry's token service is too long");
     }
     r = str_copy(url.path, sizeof(url.path), buf_str(&path));
     INSIST(r == 0);
@@ -336,7 +335,7 @@ int image_token_parse(struct str text, char dst[IMAGE_SECRET_MAX], struct err *e
     struct str token = STR("");
     int r = json_parse(text.p, text.n, NULL, &doc, e);
     if (r < 0) {
-        return r == -ENOMEM ? r : -EINVAL;
+        return -EINVAL;
     }
     static const char *const names[] = { "token", "access_token" };
     for (size_t i = 0; token.n == 0 && i < ARRAY_LEN(names); i++) {

@@ -40,9 +40,6 @@ int image_logins_open(struct image_logins *l, const char *file, struct err *e)
         return 0;
     }
     l->file = mem_strdup(file);
-    if (l->file == NULL) {
-        return err_set(e, -ENOMEM, "cannot read registry.credentials_file");
-    }
     (void)stat(file, &l->seen);
     return read_all(l, e);
 }
@@ -77,17 +74,16 @@ bool image_logins_refresh(struct image_logins *l)
     return true;
 }
 
-int image_logins_find(const struct image_logins *l, const struct image_url *url,
-                      const char *repository, struct image_login *ret, struct err *why)
+void image_logins_find(const struct image_logins *l, const struct image_url *url,
+                       const char *repository, struct image_login *ret, struct err *why)
 {
     *ret = (struct image_login){ 0 };
     if (l->file == NULL) {
         (void)err_say(why, -ENOENT, "registry.credentials_file is not set");
-        return 0;
+        return;
     }
     int r = image_credentials_find(buf_str(&l->text), url, repository, ret, why);
     if (r < 0) {
         err_prefix(why, "registry.credentials_file");
     }
-    return r == -ENOMEM ? r : 0;
 }

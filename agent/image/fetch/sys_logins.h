@@ -19,14 +19,14 @@ struct image_logins {
 };
 
 /* Reads the file, which blocks briefly. file may be NULL or "" for none. Returns -EINVAL if it is
- * not a valid credentials file, -ENOMEM, or a read error. */
+ * not a valid credentials file, or a read error. */
 int image_logins_open(struct image_logins *l, const char *file, struct err *e);
 void image_logins_release(struct image_logins *l);
 /* Checks the file for changes. Returns true if it has changed and was read successfully. */
 bool image_logins_refresh(struct image_logins *l);
 /* Like image_credentials_find(), but a missing or unusable login is not an error: *ret is then
- * anonymous, and `why` has the reason. Returns 0 or -ENOMEM. */
-int image_logins_find(const struct image_logins *l, const struct image_url *url,
-                      const char *repository, struct image_login *ret, struct err *why);
+ * anonymous, and `why` has the reason. */
+void image_logins_find(const struct image_logins *l, const struct image_url *url,
+                       const char *repository, struct image_login *ret, struct err *why);
 
 #endif

@@ -59,14 +59,11 @@ int image_upstreams_parse(struct str text, struct image_upstreams *ret, struct e
         if (one.n == 0) {
             continue;
         }
-        struct image_upstream *more =
-            u.n == IMAGE_UPSTREAMS_MAX ? NULL : mem_realloc(u.v, (u.n + 1) * sizeof(*u.v));
-        if (more == NULL) {
-            int r = u.n == IMAGE_UPSTREAMS_MAX ? -E2BIG : -ENOMEM;
+        if (u.n == IMAGE_UPSTREAMS_MAX) {
             image_upstreams_release(&u);
-            return err_set(e, r, "cannot read the list of upstreams");
+            return err_set(e, -E2BIG, "cannot read the list of upstreams");
         }
-        u.v = more;
+        u.v = mem_realloc(u.v, (u.n + 1) * sizeof(*u.v));
         memset(&u.v[u.n], 0, sizeof(*u.v));
         int r = take_upstream(one, &u.v[u.n], e);
         if (r < 0) {
@@ -189,9 +186,8 @@ int image_upstream_name(const struct image_upstream *u, size_t mirror, const cha
         buf_adds(&name, "library/");
     }
     buf_adds(&name, rest);
-    int r = buf_error(&name);
-    if (r < 0) {
-        return r == -ENOMEM ? r : -ENAMETOOLONG;
+    if (buf_error(&name) != 0) {
+        return -ENAMETOOLONG;
     }
     if (!image_name_ok(buf_str(&name))) {
         return -EINVAL;

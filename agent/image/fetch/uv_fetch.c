@@ -227,8 +227,8 @@ static void config_release(void *p)
     mem_free(c->m.entries);
 }
 
-/* Parses the config on the pool, for on_layer. If memory runs out or the config is unusable, no
- * layer is reported, but the fetch continues. */
+/* Parses the config on the pool, for on_layer. If the config is unusable, no layer is reported,
+ * but the fetch continues. */
 static void read_config(struct image_fetch *t)
 {
     const struct image_manifest *m = &doc_of(t->job)->m;
@@ -237,9 +237,7 @@ static void read_config(struct image_fetch *t)
         return;
     }
     struct config_job *c = scope_alloc(scope_of(t), sizeof(*c), config_release);
-    if (c == NULL || (c->m.entries = mem_calloc(m->entries_len, sizeof(*m->entries))) == NULL) {
-        return;
-    }
+    c->m.entries = mem_calloc(m->entries_len, sizeof(*m->entries));
     c->store = t->fetcher->store;
     c->m.config = m->config;
     c->m.config.ref_name = NULL;
@@ -382,13 +380,10 @@ static int pin_blobs(struct image_fetch *t)
 {
     const struct image_manifest *m = &doc_of(t->job)->m;
     t->pinned = scope_alloc(scope_of(t), (m->entries_len + 1) * sizeof(*t->pinned), NULL);
-    if (t->pinned == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i <= m->entries_len; i++) {
         t->pinned[i] = i < m->entries_len ? m->entries[i].digest : m->config.digest;
         if (image_store_pin(t->fetcher->store, &t->pinned[i]) != 0) {
-            return -ENOMEM;
+            return -ENOBUFS;
         }
         t->pinned_len++;
     }
@@ -404,8 +399,8 @@ static void look(struct image_fetch *t)
         return;
     }
     t->wants = scope_alloc(scope_of(t), n * sizeof(*t->wants), NULL);
-    if (t->wants == NULL || pin_blobs(t) != 0) {
-        fetch_fail(t, -ENOMEM, "out of memory");
+    if (pin_blobs(t) != 0) {
+        fetch_fail(t, -ENOBUFS, "too many blobs are in use");
         return;
     }
     fetch_move(t, FETCH_LOOKING);
@@ -568,7 +563,7 @@ static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
         return;
     }
     if (rc == 0 && buf_error(&doc_of(t->job)->text) < 0) {
-        rc = buf_error(&doc_of(t->job)->text) == -ENOMEM ? -ENOMEM : -EFBIG;
+        rc = -EFBIG;
         why = "the manifest is too large";
     }
     if (rc < 0) {
@@ -596,7 +591,7 @@ static void ask_document(struct image_fetch *t)
     t->ask = image_ask_start(t->fetcher, t->origins, t->current, target, accept_all, 0,
                              IMAGE_MANIFEST_MAX, &ev);
     if (t->ask == NULL) {
-        fetch_fail(t, -ENOMEM, "out of memory");
+        fetch_fail(t, -ENAMETOOLONG, "the address of the image is too long");
         return;
     }
     if (t->by_head) {
@@ -634,7 +629,7 @@ static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms)
         late || image_ask_is_final(rc) || (rc == -ETIMEDOUT && t->origins->is_timeout_final);
     t->attempts += !final;
     t->excluded |= final ? 1U << t->current : 0;
-    if (rc == -ENOMEM || t->attempts >= t->fetcher->opt.attempts_max + n - 1 || !next_source(t)) {
+    if (t->attempts >= t->fetcher->opt.attempts_max + n - 1 || !next_source(t)) {
         fetch_end(t, rc);
         return;
     }
@@ -684,11 +679,7 @@ static struct image_fetch *fetch_new(struct image_fetcher *f, const struct image
                                      struct image_origins *origins)
 {
     struct image_fetch *t = scope_open(scope_of(f), sizeof(*t), NULL);
-    struct fetch_job *job = t != NULL ? scope_alloc(scope_of(t), sizeof(*job), job_release) : NULL;
-    if (job == NULL) {
-        scope_end(t != NULL ? scope_of(t) : NULL);
-        return NULL;
-    }
+    struct fetch_job *job = scope_alloc(scope_of(t), sizeof(*job), job_release);
     t->fetcher = f;
     t->origins = origins;
     t->job = job;
@@ -729,20 +720,17 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
             "this node is already fetching %u images, which is the limit; try again later",
             f->opt.fetches_max);
     }
-    r = image_origins_new(req, &origins);
-    struct image_fetch *t = r < 0 ? NULL : fetch_new(f, req, origins);
-    if (t == NULL) {
-        image_origins_unref(origins);
-        return r == -EINVAL ? err_say(e, r, "the address of an image source is not usable")
-                            : err_set(e, -ENOMEM, "cannot fetch an image");
+    if (image_origins_new(req, &origins) != 0) {
+        return err_say(e, -EINVAL, "the address of an image source is not usable");
     }
+    struct image_fetch *t = fetch_new(f, req, origins);
     if (req->digest.algo == DIGEST_NONE) {
         ask_document(t);
     } else {
         SCOPE_WORK(&t->job, load_work, load_done, t);
     }
     if (t->state == FETCH_ENDED) {
-        return err_set(e, -ENOMEM, "cannot fetch an image");
+        return err_set(e, -ENAMETOOLONG, "cannot fetch an image");
     }
     t->fn = fn;
     t->arg = arg;
@@ -784,16 +772,13 @@ static void fetcher_release(void *p)
     map_release(&((struct image_fetcher *)p)->blobs);
 }
 
-int image_fetcher_new(struct loop *l, struct image_store *store, struct http_client *client,
-                      const struct image_fetcher_options *opt, struct image_fetcher **ret,
-                      struct err *e)
+struct image_fetcher *image_fetcher_new(struct loop *l, struct image_store *store,
+                                        struct http_client *client,
+                                        const struct image_fetcher_options *opt)
 {
     static const struct image_fetcher_options none = { 0 };
     uint64_t key[2];
     struct image_fetcher *f = scope_open(scope_of(store), sizeof(*f), fetcher_release);
-    if (f == NULL) {
-        return err_set(e, -ENOMEM, "cannot start fetching images");
-    }
     opt = opt != NULL ? opt : &none;
     f->store = store;
     f->client = client;
@@ -808,6 +793,5 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
     map_init(&f->blobs, (size_t)f->opt.fetches_max * IMAGE_FETCH_BLOBS_MAX, key[0], key[1]);
     list_init(&f->waiting);
     f->loop = l;
-    *ret = f;
-    return 0;
+    return f;
 }

@@ -336,10 +336,6 @@ static void send_question(struct image_ask *a)
     a->taking = false;
     a->call = http_call_new(a->fetcher->client, &to, a->head ? "HEAD" : "GET", a->place.path,
                             a->body_max, &ev);
-    if (a->call == NULL) {
-        ask_end(a, -ENOMEM, "out of memory");
-        return;
-    }
     add_headers(a);
     http_call_wait_limit(a->call, a->wait_limit);
     http_call_send(a->call);
@@ -358,9 +354,6 @@ struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins 
 {
     struct image_ask *a = mem_zalloc(sizeof(*a));
     REQUIRE(i < origins->n);
-    if (a == NULL) {
-        return NULL;
-    }
     a->fetcher = f;
     a->origin = &origins->v[i];
     a->ev = *ev;
@@ -370,8 +363,7 @@ struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins 
     a->place.port = a->origin->target.port;
     a->accept = accept == NULL ? NULL : mem_strdup(accept);
     buf_init(&a->refusal, REFUSAL_MAX);
-    if ((accept != NULL && a->accept == NULL) ||
-        str_copy(a->place.host, sizeof(a->place.host), str_of(a->origin->host)) < 0 ||
+    if (str_copy(a->place.host, sizeof(a->place.host), str_of(a->origin->host)) < 0 ||
         str_copy(a->place.path, sizeof(a->place.path), str_of(target)) < 0) {
         mem_free(a->accept);
         mem_free(a);

@@ -519,8 +519,8 @@ static void ask_source(void *arg)
                              b->size, &ev);
     blob_move(b, BLOB_ASKING);
     if (b->ask == NULL) {
-        err_say(&b->error, -ENOMEM, "out of memory");
-        blob_end(b, -ENOMEM);
+        err_say(&b->error, -ENAMETOOLONG, "the address of the blob is too long");
+        blob_end(b, -ENAMETOOLONG);
     } else if (b->fetcher->opt.list_holders != NULL) {
         begin_measurement(b);
     }
@@ -611,9 +611,6 @@ static struct image_fetch_blob *blob_new(struct image_fetcher *f, const struct i
                                          size_t first)
 {
     struct image_fetch_blob *b = scope_open(scope_of(f), sizeof(*b), blob_release);
-    if (b == NULL) {
-        return NULL;
-    }
     b->fetcher = f;
     b->size = d->size;
     b->file = image_blob_file_new(scope_of(b), f->store, repository, d->digest.algo);

@@ -19,10 +19,9 @@ static bool plain(const char *s)
     return true;
 }
 
-static int copy(const char *s, char **ret)
+static char *copy(const char *s)
 {
-    *ret = s == NULL ? NULL : mem_strdup(s);
-    return s != NULL && *ret == NULL ? -ENOMEM : 0;
+    return s != NULL ? mem_strdup(s) : NULL;
 }
 
 static int copy_headers(const struct image_source *s, struct image_origin *o)
@@ -35,10 +34,8 @@ static int copy_headers(const struct image_source *s, struct image_origin *o)
             return -EINVAL;
         }
         o->headers_len = i + 1;
-        if (copy(s->headers[i].name, &o->headers[i].name) < 0 ||
-            copy(s->headers[i].value, &o->headers[i].value) < 0) {
-            return -ENOMEM;
-        }
+        o->headers[i].name = copy(s->headers[i].name);
+        o->headers[i].value = copy(s->headers[i].value);
     }
     return 0;
 }
@@ -50,12 +47,13 @@ static int copy_source(const struct image_source *s, const char *repository, str
         (s->user != NULL && s->password == NULL)) {
         return -EINVAL;
     }
-    if (copy(s->target.host, &o->host) < 0 || copy(s->target.tls_name, &o->tls_name) < 0 ||
-        copy(repository, &o->repository) < 0 || copy(s->user, &o->user) < 0 ||
-        copy(s->user != NULL ? s->password : NULL, &o->password) < 0 ||
-        copy(s->identity, &o->identity) < 0 || copy(s->nobody, &o->nobody) < 0) {
-        return -ENOMEM;
-    }
+    o->host = copy(s->target.host);
+    o->tls_name = copy(s->target.tls_name);
+    o->repository = copy(repository);
+    o->user = copy(s->user);
+    o->password = copy(s->user != NULL ? s->password : NULL);
+    o->identity = copy(s->identity);
+    o->nobody = copy(s->nobody);
     o->target = s->target;
     (void)tls_context_ref(o->target.tls);
     o->tls = tls_context_ref(s->target.tls != NULL ? s->target.tls : s->tls);
@@ -67,11 +65,9 @@ static int copy_source(const struct image_source *s, const char *repository, str
 int image_origins_new(const struct image_fetch_request *req, struct image_origins **ret)
 {
     struct image_origins *o = mem_zalloc(sizeof(*o));
-    int r = o == NULL ? -ENOMEM : 0;
-    if (o != NULL) {
-        o->refs = 1;
-        o->image = req->digest;
-    }
+    int r = 0;
+    o->refs = 1;
+    o->image = req->digest;
     for (size_t i = 0; r == 0 && i < req->sources_len; i++) {
         o->n = i + 1;
         r = copy_source(&req->sources[i], req->repository, &o->v[i]);

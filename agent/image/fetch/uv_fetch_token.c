@@ -68,7 +68,7 @@ static void on_data(void *arg, struct http_call *call, struct str data)
     (void)buf_addstr(&t->answer, data); /* take() checks the buffer for errors */
 }
 
-static int token_send(struct image_token *t, struct err *e);
+static void token_send(struct image_token *t);
 
 static int follow(struct image_token *t, struct err *e)
 {
@@ -90,7 +90,8 @@ static int follow(struct image_token *t, struct err *e)
                        "as that would send it the credentials",
                        t->origin->host, to.host);
     }
-    return token_send(t, e);
+    token_send(t);
+    return 0;
 }
 
 static int take(struct image_token *t, struct err *e)
@@ -99,11 +100,10 @@ static int take(struct image_token *t, struct err *e)
     int r = buf_error(&t->answer);
     r = r < 0 ? err_set(e, r, "cannot read a token from the registry")
               : image_token_parse(buf_str(&t->answer), token, e);
-    char *copy = r < 0 ? NULL : mem_strdup(token);
-    if (copy == NULL) {
-        return r == 0 || r == -ENOMEM ? err_set(e, -ENOMEM, "cannot read a token from the registry")
-                                      : -EBADMSG;
+    if (r < 0) {
+        return -EBADMSG;
     }
+    char *copy = mem_strdup(token);
     mem_free(t->origin->token);
     t->origin->token = copy;
     t->origin->auth = IMAGE_AUTH_BEARER;
@@ -133,7 +133,7 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     token_end(t, rc, status, &e);
 }
 
-static int token_send(struct image_token *t, struct err *e)
+static void token_send(struct image_token *t)
 {
     const struct image_origin *o = t->origin;
     const struct http_target to = { .host = t->place.host,
@@ -146,9 +146,6 @@ static int token_send(struct image_token *t, struct err *e)
     buf_reset(&t->answer);
     t->call = http_call_new(t->fetcher->client, &to, post ? "POST" : "GET", t->place.path,
                             ANSWER_MAX, &ev);
-    if (t->call == NULL) {
-        return err_set(e, -ENOMEM, "cannot ask for a token from the registry");
-    }
     if (post) {
         http_call_header(t->call, "Content-Type", "application/x-www-form-urlencoded");
         http_call_body(t->call, t->form.data, t->form.len);
@@ -158,7 +155,6 @@ static int token_send(struct image_token *t, struct err *e)
         http_call_header(t->call, "Authorization", buf_cstr(&basic));
     }
     http_call_send(t->call);
-    return 0;
 }
 
 int image_token_start(struct image_fetcher *f, struct image_origin *o, const struct image_url *from,
@@ -166,9 +162,6 @@ int image_token_start(struct image_fetcher *f, struct image_origin *o, const str
                       struct image_token **ret, struct err *e)
 {
     struct image_token *t = mem_zalloc(sizeof(*t));
-    if (t == NULL) {
-        return err_set(e, -ENOMEM, "cannot ask for a token from the registry");
-    }
     t->fetcher = f;
     t->origin = o;
     t->fn = fn;
@@ -186,10 +179,12 @@ int image_token_start(struct image_fetcher *f, struct image_origin *o, const str
         r = image_token_url(c, o->repository, o->user, &t->place, e);
     }
     r = r == 0 ? image_ask_may_lead(o, from, &t->place, e) : r;
-    r = r == 0 ? token_send(t, e) : r;
+    if (r == 0) {
+        token_send(t);
+    }
     if (r < 0) {
         (void)image_token_cancel(t);
-        return r == -ENOMEM ? r : -EACCES;
+        return -EACCES;
     }
     *ret = t;
     return 0;

@@ -94,7 +94,7 @@ static void report_logins(const struct setup *s)
         for (size_t k = 0; k < s->upstreams.v[i].mirrors_len; k++) {
             struct image_login login;
             struct err why = { 0 };
-            (void)image_logins_find(&s->logins, &s->upstreams.v[i].mirrors[k], NULL, &login, &why);
+            image_logins_find(&s->logins, &s->upstreams.v[i].mirrors[k], NULL, &login, &why);
             image_login_release(&login);
             if (why.code != 0) {
                 log_write(why.code == -ENOENT ? LOG_INFO : LOG_WARN,
@@ -209,9 +209,9 @@ bool image_puller_has_login_use(const struct image_puller *p, const struct image
 }
 
 /* Fills in *ret from the cluster's secret that holds USER:PASSWORD for this registry, if there is
- * one. Returns 0 or -ENOMEM. */
-static int secret_login(const struct image_puller *p, const struct image_url *url,
-                        struct image_login *ret)
+ * one. */
+static void secret_login(const struct image_puller *p, const struct image_url *url,
+                         struct image_login *ret)
 {
     AUTO_BUF struct buf text = BUF_INIT(2 * IMAGE_SECRET_MAX);
     char name[IMAGE_LOGIN_NAME_CAP];
@@ -219,14 +219,13 @@ static int secret_login(const struct image_puller *p, const struct image_url *ur
 
     if (p->secret == NULL || !image_login_name(url, name) ||
         p->secret(p->secret_arg, str_of(name), &text) != 0 || str_find(buf_str(&text), ':') <= 0) {
-        return 0;
+        return;
     }
     struct str password = str_trim(buf_str(&text));
     (void)str_split(&password, ':', &user);
     ret->user = mem_strndup(user.p, user.n);
     ret->password = mem_strndup(password.n != 0 ? password.p : "", password.n);
     buf_wipe(&text);
-    return ret->user == NULL || ret->password == NULL ? -ENOMEM : 0;
 }
 
 /* ---- rate limits ---- */
@@ -377,9 +376,9 @@ static int find_place(const struct image_puller *p, const struct image_upstream 
                    : err_say(e, -EINVAL, "'%s' is not a valid repository name at its upstream",
                              repository);
     }
-    r = image_logins_find(&s->logins, url, place->name, &place->login, &place->nobody);
-    if (r == 0 && place->login.user == NULL && place->login.identity == NULL) {
-        r = secret_login(p, url, &place->login);
+    image_logins_find(&s->logins, url, place->name, &place->login, &place->nobody);
+    if (place->login.user == NULL && place->login.identity == NULL) {
+        secret_login(p, url, &place->login);
         place->nobody.code = place->login.user != NULL ? 0 : place->nobody.code;
     }
     char secret[IMAGE_LOGIN_NAME_CAP];
@@ -395,7 +394,7 @@ static int find_place(const struct image_puller *p, const struct image_upstream 
         .identity = place->login.identity,
         .nobody = place->nobody.code != 0 ? err_text(&place->nobody) : NULL,
     };
-    return r < 0 ? err_set(e, r, "cannot pull an image") : 0;
+    return 0;
 }
 
 static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err *e)
@@ -403,7 +402,7 @@ static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err 
     const char *repository = job->ref.repository;
     const struct image_upstream *u = image_upstreams_find(&p->setup.upstreams, repository);
     struct place places[IMAGE_MIRRORS_MAX] = { 0 };
-    struct image_source sources[IMAGE_MIRRORS_MAX];
+    struct image_source sources[IMAGE_MIRRORS_MAX] = { 0 };
     size_t n = 0;
     int r = 0;
     bool sets_tag = job->ref.tag[0] != '\0';
@@ -448,9 +447,6 @@ static int new_job(struct image_puller *p, const struct image_ref *ref, bool dig
                    const struct image_layer_hook *on_layer, struct pull_job **ret, struct err *e)
 {
     struct pull_job *job = scope_open(scope_of(p), sizeof(*job), NULL);
-    if (job == NULL) {
-        return err_set(e, -ENOMEM, "cannot pull an image");
-    }
     job->puller = p;
     job->ref = *ref;
     job->digest_only = digest_only;
@@ -487,10 +483,6 @@ static int pull_start(struct image_puller *p, const struct image_ref *ref, bool 
     }
     INSIST(job != NULL);
     struct image_pull *w = scope_alloc(scope_of(job), sizeof(*w), NULL);
-    if (w == NULL) {
-        return err_set(e, -ENOMEM,
-                       "cannot pull an image"); /* the fetch continues; a retry can join it */
-    }
     w->job = job;
     w->fn = fn;
     w->arg = arg;
@@ -578,18 +570,15 @@ int image_puller_new(struct loop *l, struct image_store *store,
     const struct image_fetcher_options fetcher = { .fetches_max = PULLS_MAX,
                                                    .on_no_room = opt->on_no_room };
     struct image_puller *p = scope_open(scope_of(store), sizeof(*p), puller_release);
-    if (p == NULL) {
-        return err_set(e, -ENOMEM, "cannot start pulling images");
-    }
     p->loop = l;
     list_init(&p->jobs);
     int r = setup_read(&p->setup, opt, e);
     if (r == 0) {
-        r = http_client_start(l, &client, &p->client, e);
+        p->client = http_client_start(l, &client);
     }
     if (r == 0) {
         scope_hook_add(scope_of(p), &p->ended, puller_ended, p);
-        r = image_fetcher_new(l, store, p->client, &fetcher, &p->fetcher, e);
+        p->fetcher = image_fetcher_new(l, store, p->client, &fetcher);
     }
     if (r < 0) {
         scope_end(scope_of(p));

@@ -30,9 +30,8 @@ int image_archive_link(const char *member, struct str target, char dst[IMAGE_PAT
         buf_add(&full, member, dir);
     }
     buf_addstr(&full, target);
-    int r = buf_error(&full);
-    if (r < 0) {
-        return r == -ENOMEM ? r : -ENAMETOOLONG;
+    if (buf_error(&full) != 0) {
+        return -ENAMETOOLONG;
     }
     return image_archive_name(buf_str(&full), dst);
 }
@@ -45,7 +44,7 @@ static int take_member(const struct json *v, char **ret, struct err *e)
         return err_say(e, -EINVAL, "the value is not a valid file name inside the archive");
     }
     *ret = mem_strdup(name);
-    return *ret != NULL ? 0 : -ENOMEM;
+    return 0;
 }
 
 static int take_layers(const struct json *list, struct image_saved *saved, struct err *e)
@@ -55,9 +54,6 @@ static int take_layers(const struct json *list, struct image_saved *saved, struc
                        IMAGE_LAYERS_MAX);
     }
     saved->layers.v = mem_calloc(list->count + 1, sizeof(char *));
-    if (saved->layers.v == NULL) {
-        return -ENOMEM;
-    }
     JSON_EACH (v, list) {
         int r = take_member(v, &saved->layers.v[saved->layers.n], e);
         if (r < 0) {
@@ -77,9 +73,6 @@ static int take_tags(const struct json *list, struct image_saved *saved, struct 
                        SAVED_TAGS_MAX);
     }
     saved->tags.v = mem_calloc((none ? 0 : list->count) + 1, sizeof(char *));
-    if (saved->tags.v == NULL) {
-        return -ENOMEM;
-    }
     for (const struct json *v = none ? NULL : list->child; v != NULL; v = v->next) {
         struct str s;
         if (!json_str(v, &s)) {
@@ -87,9 +80,6 @@ static int take_tags(const struct json *list, struct image_saved *saved, struct 
                            json_type_name(v->type));
         }
         char *copy = mem_strndup(s.p, s.n);
-        if (copy == NULL) {
-            return -ENOMEM;
-        }
         saved->tags.v[saved->tags.n++] = copy;
     }
     return 0;
@@ -115,9 +105,6 @@ static int take_saved_list(const struct json *root, struct image_saved_list *lis
         return err_say(e, -EINVAL, "it is not an array of 1 to %d images", SAVED_MAX);
     }
     list->v = mem_calloc(root->count, sizeof(*list->v));
-    if (list->v == NULL) {
-        return -ENOMEM;
-    }
     JSON_EACH (v, root) {
         int r = take_saved(v, &list->v[list->n++], e);
         if (r < 0) {

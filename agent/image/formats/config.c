@@ -24,29 +24,25 @@ void image_strv_release(struct image_strv *s)
     *s = (struct image_strv){ NULL, 0 };
 }
 
-static int strv_init(struct image_strv *s, size_t cap)
+static void strv_init(struct image_strv *s, size_t cap)
 {
     s->n = 0;
     s->v = mem_calloc(cap + 1, sizeof(*s->v));
-    return s->v != NULL ? 0 : -ENOMEM;
 }
 
 /* Appends a copy of text. The caller must have reserved enough capacity with strv_init(). */
-static int strv_add(struct image_strv *s, const char *text, size_t n)
+static void strv_add(struct image_strv *s, const char *text, size_t n)
 {
     s->v[s->n] = mem_strndup(n > 0 ? text : "", n);
-    if (s->v[s->n] == NULL) {
-        return -ENOMEM;
-    }
     s->n++;
-    return 0;
 }
 
 static int take_strv(const struct json *obj, const char *key, struct image_strv *ret, struct err *e)
 {
     const struct json *list = json_given(obj, key);
     if (list == NULL) {
-        return strv_init(ret, 0);
+        strv_init(ret, 0);
+        return 0;
     }
     if (list->type != JSON_ARRAY) {
         return err_say(e, -EINVAL, "'%s' is %s, not an array", key, json_type_name(list->type));
@@ -54,14 +50,15 @@ static int take_strv(const struct json *obj, const char *key, struct image_strv 
     if (list->count > STRINGS_MAX) {
         return err_say(e, -E2BIG, "'%s' has more than %d members", key, STRINGS_MAX);
     }
-    int r = strv_init(ret, list->count);
+    strv_init(ret, list->count);
+    int r = 0;
     JSON_EACH (v, list) {
         struct str s;
         if (r == 0 && !json_str(v, &s)) {
             r = err_say(e, -EINVAL, "'%s' holds %s, not a string", key, json_type_name(v->type));
         }
         if (r == 0) {
-            r = strv_add(ret, s.p, s.n);
+            strv_add(ret, s.p, s.n);
         }
     }
     return r;
@@ -76,7 +73,7 @@ static int take_text(const struct json *obj, const char *key, const char *otherw
         return err_say(e, -EINVAL, "'%s' is %s, not a string", key, json_type_name(v->type));
     }
     *ret = s.n > 0 ? mem_strndup(s.p, s.n) : mem_strdup(otherwise);
-    return *ret != NULL ? 0 : -ENOMEM;
+    return 0;
 }
 
 static int take_short(const struct json *obj, const char *key, char *dst, size_t cap, struct err *e)
@@ -108,9 +105,6 @@ static int take_diff_ids(const struct json *root, struct image_config *c, struct
                        (size_t)list->count, IMAGE_LAYERS_MAX);
     }
     c->diff_ids = mem_calloc(list->count + 1, sizeof(*c->diff_ids));
-    if (c->diff_ids == NULL) {
-        return -ENOMEM;
-    }
     JSON_EACH (v, list) {
         if (!json_str(v, &text) || digest_parse(text, &c->diff_ids[c->diff_ids_len], e) < 0) {
             return err_say(e, -EINVAL, "rootfs.diff_ids[%zu] is not a digest", c->diff_ids_len);
@@ -130,23 +124,22 @@ static int take_platform(const struct json *root, struct image_platform *p, stru
 }
 
 /* Reads "Volumes", an object whose keys are paths. Invalid paths and the root are skipped. */
-static int take_volumes(const struct json *run, struct image_strv *ret)
+static void take_volumes(const struct json *run, struct image_strv *ret)
 {
     const struct json *list = run != NULL ? json_given(run, "Volumes") : NULL;
     size_t most = list != NULL && list->type == JSON_OBJECT ? list->count : 0;
-    int r = strv_init(ret, most < IMAGE_VOLUMES_MAX ? most : IMAGE_VOLUMES_MAX);
+    strv_init(ret, most < IMAGE_VOLUMES_MAX ? most : IMAGE_VOLUMES_MAX);
 
-    if (r < 0 || most == 0) {
-        return r;
+    if (most == 0) {
+        return;
     }
     JSON_EACH (v, list) {
         char path[IMAGE_PATH_MAX + 1] = "/";
-        if (r == 0 && ret->n < IMAGE_VOLUMES_MAX &&
+        if (ret->n < IMAGE_VOLUMES_MAX &&
             image_path_clean(v->key, IMAGE_PATH_CLAMP, path + 1, NULL) == 0 && path[1] != '\0') {
-            r = strv_add(ret, path, strlen(path));
+            strv_add(ret, path, strlen(path));
         }
     }
-    return r;
 }
 
 static int take_config(const struct json *root, struct image_config *c, struct err *e)
@@ -173,7 +166,7 @@ static int take_config(const struct json *root, struct image_config *c, struct e
         r = take_strv(run, "Env", &c->env, e);
     }
     if (r == 0) {
-        r = take_volumes(run, &c->volumes);
+        take_volumes(run, &c->volumes);
     }
     if (r == 0) {
         r = take_text(run, "User", "", &c->user, e);
@@ -266,15 +259,11 @@ int image_config_runs(const struct image_config *c, struct err *e)
 
 /* ---- what to execute ---- */
 
-static int strv_add_all(struct image_strv *to, const struct image_strv *from)
+static void strv_add_all(struct image_strv *to, const struct image_strv *from)
 {
     for (size_t i = 0; i < from->n; i++) {
-        int r = strv_add(to, from->v[i], strlen(from->v[i]));
-        if (r < 0) {
-            return r;
-        }
+        strv_add(to, from->v[i], strlen(from->v[i]));
     }
-    return 0;
 }
 
 /* Returns true if the entrypoint is one empty string, which means that there is no entrypoint. */
@@ -302,15 +291,11 @@ int image_argv(const struct image_config *c, const struct image_strv *user_entry
     if (entrypoint->n + cmd->n > STRINGS_MAX) {
         return err_say(e, -E2BIG, "more than %d arguments", STRINGS_MAX);
     }
-    int r = strv_init(&argv, entrypoint->n + cmd->n);
-    if (r < 0) {
-        return r;
-    }
-    r = strv_add_all(&argv, entrypoint);
-    if (r == 0) {
-        r = strv_add_all(&argv, cmd);
-    }
-    if (r == 0 && argv.v[0][0] == '\0') {
+    strv_init(&argv, entrypoint->n + cmd->n);
+    strv_add_all(&argv, entrypoint);
+    strv_add_all(&argv, cmd);
+    int r = 0;
+    if (argv.v[0][0] == '\0') {
         r = err_say(e, -EINVAL, "the command is an empty string");
     }
     if (r < 0) {
@@ -322,25 +307,22 @@ int image_argv(const struct image_config *c, const struct image_strv *user_entry
 }
 
 /* Sets or replaces one "NAME=value". Text without a name or without "=" is ignored. */
-static int env_set(struct image_strv *env, const char *text)
+static void env_set(struct image_strv *env, const char *text)
 {
     const char *equals = strchr(text, '=');
     if (equals == NULL || equals == text) {
-        return 0;
+        return;
     }
     size_t name = (size_t)(equals - text) + 1;
     for (size_t i = 0; i < env->n; i++) {
         if (strncmp(env->v[i], text, name) == 0) {
             char *copy = mem_strdup(text);
-            if (copy == NULL) {
-                return -ENOMEM;
-            }
             mem_free(env->v[i]);
             env->v[i] = copy;
-            return 0;
+            return;
         }
     }
-    return strv_add(env, text, strlen(text));
+    strv_add(env, text, strlen(text));
 }
 
 int image_env(const struct image_config *c, const struct image_strv *job, struct image_strv *ret,
@@ -351,19 +333,12 @@ int image_env(const struct image_config *c, const struct image_strv *job, struct
     if (c->env.n + job_n > STRINGS_MAX) {
         return err_say(e, -E2BIG, "more than %d environment variables", STRINGS_MAX);
     }
-    int r = strv_init(&env, c->env.n + job_n);
-    if (r < 0) {
-        return r;
+    strv_init(&env, c->env.n + job_n);
+    for (size_t i = 0; i < c->env.n; i++) {
+        env_set(&env, c->env.v[i]);
     }
-    for (size_t i = 0; r == 0 && i < c->env.n; i++) {
-        r = env_set(&env, c->env.v[i]);
-    }
-    for (size_t i = 0; r == 0 && i < job_n; i++) {
-        r = env_set(&env, job->v[i]);
-    }
-    if (r < 0) {
-        image_strv_release(&env);
-        return r;
+    for (size_t i = 0; i < job_n; i++) {
+        env_set(&env, job->v[i]);
     }
     *ret = env;
     return 0;

@@ -50,16 +50,14 @@ static int take_platform(const struct json *obj, struct image_descriptor *d, str
     return r;
 }
 
-static int take_ref_name(const struct json *obj, struct image_descriptor *d)
+static void take_ref_name(const struct json *obj, struct image_descriptor *d)
 {
     const struct json *annotations = json_given(obj, "annotations");
     struct str name;
     if (json_str(json_get(annotations, "io.containerd.image.name"), &name) ||
         json_str(json_get(annotations, "org.opencontainers.image.ref.name"), &name)) {
         d->ref_name = mem_strndup(name.p, name.n);
-        return d->ref_name != NULL ? 0 : -ENOMEM;
     }
-    return 0;
 }
 
 static int take_descriptor(const struct json *v, struct image_descriptor *d, struct err *e)
@@ -93,7 +91,11 @@ static int take_descriptor(const struct json *v, struct image_descriptor *d, str
     if (r == 0) {
         r = take_platform(v, d, e);
     }
-    return r < 0 ? r : take_ref_name(v, d);
+    if (r < 0) {
+        return r;
+    }
+    take_ref_name(v, d);
+    return 0;
 }
 
 static int take_entries(const struct json *root, const char *key, struct image_manifest *m,
@@ -107,9 +109,6 @@ static int take_entries(const struct json *root, const char *key, struct image_m
         return err_say(e, -EINVAL, "'%s' is not an array", key);
     }
     m->entries = mem_calloc(list->count + 1, sizeof(*m->entries));
-    if (m->entries == NULL) {
-        return -ENOMEM;
-    }
     JSON_EACH (v, list) {
         struct image_descriptor *d = &m->entries[m->entries_len++];
         int r = take_descriptor(v, d, e);
@@ -160,8 +159,7 @@ static int take_annotations(const struct json *root, struct image_manifest *m, s
     json_w_init(&w, &text, false);
     json_w_value(&w, v);
     if (buf_error(&text) < 0) {
-        return buf_error(&text) == -ENOMEM ? -ENOMEM
-                                           : err_say(e, -E2BIG, "the annotations are too large");
+        return err_say(e, -E2BIG, "the annotations are too large");
     }
     m->annotations = buf_take(&text);
     return 0;

@@ -52,11 +52,7 @@ static int places_room(struct finder *f)
         return -E2BIG;
     }
     size_t cap = f->cap == 0 ? FIRST : 2 * f->cap;
-    struct place *more = mem_realloc(f->places, cap * sizeof(*more));
-    if (more == NULL) {
-        return -ENOMEM;
-    }
-    f->places = more;
+    f->places = mem_realloc(f->places, cap * sizeof(*f->places));
     f->cap = cap;
     return 0;
 }
@@ -395,8 +391,8 @@ static void facts_find(struct finder *f, struct image_programs *ret)
     }
 }
 
-int image_programs_find(const struct str *indexes, size_t n, const struct image_config *config,
-                        uint64_t k0, uint64_t k1, struct image_programs *ret)
+void image_programs_find(const struct str *indexes, size_t n, const struct image_config *config,
+                         uint64_t k0, uint64_t k1, struct image_programs *ret)
 {
     struct finder f = { .config = config };
     struct image_programs facts = { .features = IMAGE_FEATURES_ALL };
@@ -415,12 +411,8 @@ int image_programs_find(const struct str *indexes, size_t n, const struct image_
     }
     map_release(&f.by_path);
     mem_free(f.places);
-    if (rc == -ENOMEM) {
-        return rc;
-    }
     facts.owners_replaced = f.owners;
     *ret = facts;
-    return 0;
 }
 
 static struct str last_part(struct str path)

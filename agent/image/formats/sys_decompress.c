@@ -148,7 +148,7 @@ static int gunzip_member(struct inflater *f, z_stream *z, struct err *e)
 
 static voidpf zlib_alloc(voidpf opaque, uInt items, uInt size)
 {
-    return mem_calloc(items, size);
+    return mem_try_alloc((size_t)items * size);
 }
 
 static void zlib_free(voidpf opaque, voidpf p)
@@ -246,8 +246,8 @@ int image_decompress_stream(int in_fd, int out_fd, enum digest_algo algo,
                             const struct image_limits *limits, struct digest *ret_diff_id,
                             struct image_stream_counts *ret_counts, struct err *e)
 {
-    uint8_t AUTO_MEM *in = mem_alloc(IN_SIZE);
-    uint8_t AUTO_MEM *out = mem_alloc(OUT_SIZE);
+    uint8_t AUTO_MEM *in = mem_try_alloc(IN_SIZE);
+    uint8_t AUTO_MEM *out = mem_try_alloc(OUT_SIZE);
     struct digest_ctx AUTO_DIGEST_CTX *digest = NULL;
     if (in == NULL || out == NULL || (algo != DIGEST_NONE && digest_ctx_new(algo, &digest) < 0)) {
         return err_set(e, -ENOMEM, "cannot decompress a layer");

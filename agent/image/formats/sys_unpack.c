@@ -540,10 +540,7 @@ int image_unpack_stream(int in_fd, int root_dirfd, const struct image_limits *li
 {
     char AUTO_MEM *bytes = mem_alloc(READ_SIZE);
     struct unpack AUTO_MEM *u = mem_zalloc(sizeof(*u));
-    struct image_tar AUTO_IMAGE_TAR *tar = NULL;
-    if (bytes == NULL || u == NULL || image_tar_new(&tar) < 0) {
-        return err_set(e, -ENOMEM, "cannot unpack a layer");
-    }
+    struct image_tar AUTO_IMAGE_TAR *tar = image_tar_new();
     u->tree = (struct image_tree){
         .root = root_dirfd,
         .limits = limits,

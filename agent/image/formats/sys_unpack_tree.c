@@ -38,9 +38,8 @@ int image_tree_add_opaque(struct image_tree *t, struct str path, struct err *e)
     buf_addstr(t->opaque, path.n == 0 ? STR(".") : path);
     buf_addc(t->opaque, '\0');
     t->report->opaques++;
-    int r = buf_error(t->opaque);
-    if (r < 0) {
-        return err_say(e, r == -ENOMEM ? r : -E2BIG, "the layer has too many opaque directories");
+    if (buf_error(t->opaque) != 0) {
+        return err_say(e, -E2BIG, "the layer has too many opaque directories");
     }
     return 0;
 }

@@ -45,19 +45,15 @@ struct image_tar {
     uint64_t at, part; /* the file offset of the next data, and the bytes up to the next hole */
 };
 
-int image_tar_new(struct image_tar **ret)
+struct image_tar *image_tar_new(void)
 {
     struct image_tar *t = mem_zalloc(sizeof(*t));
-    if (t == NULL) {
-        return -ENOMEM;
-    }
     buf_init(&t->meta, IMAGE_TAR_HEADERS_MAX);
     buf_init(&t->pax_bytes, IMAGE_TAR_HEADERS_MAX);
     buf_init(&t->sparse.extents, IMAGE_TAR_EXTENTS_MAX * sizeof(struct image_extent));
     buf_init(&t->path, IMAGE_TAR_PATH_MAX);
     buf_init(&t->link, IMAGE_TAR_PATH_MAX);
-    *ret = t;
-    return 0;
+    return t;
 }
 
 struct image_tar *image_tar_free(struct image_tar *t)
@@ -156,9 +152,8 @@ static int take_names(struct image_tar *t, bool ustar, struct err *e)
         buf_reset(&t->link);
         buf_addstr(&t->link, text_field(t->block + 157, 100));
     }
-    int r = buf_error(&t->path) != 0 ? buf_error(&t->path) : buf_error(&t->link);
-    if (r < 0) {
-        return r == -ENOMEM ? r : err_say(e, -E2BIG, "tar: a name is too long");
+    if (buf_error(&t->path) != 0 || buf_error(&t->link) != 0) {
+        return err_say(e, -E2BIG, "tar: a name is too long");
     }
     return t->path.len > 0 ? 0 : bad(e, "an entry without a name");
 }
@@ -376,9 +371,8 @@ static int take_gnu_name(struct image_tar *t, struct buf *name, bool *has, struc
         return bad(e, "an empty name, or NUL inside one");
     }
     buf_reset(name);
-    int r = buf_addstr(name, s);
-    if (r < 0) {
-        return r == -ENOMEM ? r : err_say(e, -E2BIG, "tar: a name is too long");
+    if (buf_addstr(name, s) != 0) {
+        return err_say(e, -E2BIG, "tar: a name is too long");
     }
     *has = true;
     return 0;

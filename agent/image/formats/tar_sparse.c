@@ -42,10 +42,11 @@ static int take(struct image_sparse *s, uint64_t v, struct err *e)
     }
     const struct image_extent extent = { s->at, v };
     s->stored += v;
-    int r = buf_add(&s->extents, &extent, sizeof(extent));
-    return r == 0 || r == -ENOMEM ? r
-                                  : err_say(e, -E2BIG, "tar: a sparse file has more than %d pieces",
-                                            IMAGE_TAR_EXTENTS_MAX);
+    if (buf_add(&s->extents, &extent, sizeof(extent)) != 0) {
+        return err_say(e, -E2BIG, "tar: a sparse file has more than %d pieces",
+                       IMAGE_TAR_EXTENTS_MAX);
+    }
+    return 0;
 }
 
 static int take_digit(struct image_sparse *s, uint8_t c, struct err *e)

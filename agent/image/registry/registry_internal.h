@@ -75,7 +75,7 @@ struct image_reg_op {
     char group[HTTP_GROUP_CAP];
 };
 
-/* Creates an operation that owns the request. If out of memory, sends 500 and returns NULL. */
+/* Creates an operation that owns the request. */
 struct image_reg_op *image_reg_op_new(struct image_registry *r, struct http_req *req,
                                       const struct image_route *route);
 /* Runs op->job on the pool, then calls op->answer() and frees op. */

@@ -149,12 +149,7 @@ struct image_reg_op *image_reg_op_new(struct image_registry *r, struct http_req 
                                       const struct image_route *route)
 {
     struct image_reg_op *op = scope_open(scope_of(r), sizeof(*op), NULL);
-    if (op == NULL ||
-        (op->job = scope_alloc(scope_of(op), sizeof(*op->job), job_release)) == NULL) {
-        scope_end(op != NULL ? scope_of(op) : NULL);
-        image_registry_error(req, 500, "UNKNOWN", "out of memory");
-        return NULL;
-    }
+    op->job = scope_alloc(scope_of(op), sizeof(*op->job), job_release);
     op->registry = r;
     op->req = req;
     op->job->route = *route;
@@ -259,11 +254,9 @@ static void start(struct image_registry *r, struct http_req *req, const struct i
                   void (*run)(struct image_reg_job *), void (*answer)(struct image_reg_op *))
 {
     struct image_reg_op *op = image_reg_op_new(r, req, route);
-    if (op != NULL) {
-        op->job->run = run;
-        op->answer = answer;
-        image_reg_op_start(op);
-    }
+    op->job->run = run;
+    op->answer = answer;
+    image_reg_op_start(op);
 }
 
 /* Returns true if the caller must not respond: the client is gone, or the job has failed and this
@@ -355,14 +348,12 @@ static bool admit_download(struct image_reg_op *op, uint64_t len)
     }
     /* Pool: only members take slots, each repository has at most three, and every slot expires. */
     struct slot_transfer *x = scope_open(scope_of(r), sizeof(*x), NULL);
-    if (x != NULL) {
-        x->registry = r;
-        x->slot = image_slots_begin_transfer(&r->slots,
-                                             rendezvous_key(str_of(op->job->route.ref.repository)),
-                                             rendezvous_key(member), loop_now_ms(r->loop));
-    }
-    if (x == NULL || x->slot == 0) {
-        scope_end(x != NULL ? scope_of(x) : NULL);
+    x->registry = r;
+    x->slot =
+        image_slots_begin_transfer(&r->slots, rendezvous_key(str_of(op->job->route.ref.repository)),
+                                   rendezvous_key(member), loop_now_ms(r->loop));
+    if (x->slot == 0) {
+        scope_end(scope_of(x));
         http_res_header(op->req, IMAGE_BUSY_HEADER, "yes");
         image_registry_error(op->req, 429, "TOOMANYREQUESTS",
                              "this node is sending images to other members; ask another holder");
@@ -483,12 +474,10 @@ static void manifest_delete(struct image_registry *r, struct http_req *req,
                             const struct image_route *route)
 {
     struct image_reg_op *op = image_reg_op_new(r, req, route);
-    if (op != NULL) {
-        op->job->run = manifest_delete_run;
-        op->report = manifest_delete_notify;
-        op->answer = accepted_answer;
-        image_reg_op_start(op);
-    }
+    op->job->run = manifest_delete_run;
+    op->report = manifest_delete_notify;
+    op->answer = accepted_answer;
+    image_reg_op_start(op);
 }
 
 /* Returns the i-th tag of a manifest PUT as a reference. Its digest is set once the pool job has
@@ -669,9 +658,6 @@ static void put_manifest_request(struct image_registry *r, struct http_req *req,
                                  const struct image_route *route)
 {
     struct image_reg_op *op = image_reg_op_new(r, req, route);
-    if (op == NULL) {
-        return;
-    }
     http_req_set_arg(req, op, putter_gone);
     struct str type = http1_header(http_req_head(req), "Content-Type");
     if (str_copy(op->job->type, sizeof(op->job->type), type) < 0) {
@@ -728,9 +714,6 @@ static void list_names(struct image_registry *r, struct http_req *req,
 {
     char n[24];
     struct image_reg_op *op = image_reg_op_new(r, req, route);
-    if (op == NULL) {
-        return;
-    }
     op->job->n = NAMES_DEFAULT;
     if (!image_reg_query(req, "n", n, sizeof(n)) ||
         !image_reg_query(req, "last", op->job->last, sizeof(op->job->last))) {
@@ -787,9 +770,6 @@ static void list_referrers(struct image_registry *r, struct http_req *req,
                            const struct image_route *route)
 {
     struct image_reg_op *op = image_reg_op_new(r, req, route);
-    if (op == NULL) {
-        return;
-    }
     if (!image_reg_query(req, "artifactType", op->job->type, sizeof(op->job->type)) ||
         !image_reg_query(req, "last", op->job->last, sizeof(op->job->last))) {
         image_reg_op_free(op);
@@ -917,16 +897,11 @@ static void registry_release(void *p)
     map_release(&((struct image_registry *)p)->sessions);
 }
 
-int image_registry_new(struct loop *l, struct image_store *store, struct image_registry **ret,
-                       struct err *e)
+struct image_registry *image_registry_new(struct loop *l, struct image_store *store)
 {
     struct image_registry *r = scope_open(scope_of(store), sizeof(*r), registry_release);
-    if (r == NULL) {
-        return err_set(e, -ENOMEM, "cannot start the registry");
-    }
     r->store = store;
     r->loop = l;
     image_reg_uploads_init(r);
-    *ret = r;
-    return 0;
+    return r;
 }

@@ -280,9 +280,6 @@ static struct image_upload *upload_new(struct image_reg_op *op)
     struct image_registry *r = op->registry;
     struct image_reg_job *job = op->job;
     struct image_upload *u = scope_open(scope_of(r), sizeof(*u), upload_release);
-    if (u == NULL) {
-        return NULL;
-    }
     u->registry = r;
     u->last_ms = loop_now_ms(r->loop);
     memcpy(u->id, job->upload, sizeof(u->id));
@@ -388,9 +385,6 @@ void image_reg_post_upload(struct image_registry *r, struct http_req *req,
                            const struct image_route *route, bool sees_all)
 {
     struct image_reg_op *op = image_reg_op_new(r, req, route);
-    if (op == NULL) {
-        return;
-    }
     (void)str_copy(op->group, sizeof(op->group), str_of(http_req_group(req)));
     if (!share_take(&r->places, r->store->opt.uploads_max, &op->place, op->group, 1)) {
         http_res_header(req, "Retry-After", "5");

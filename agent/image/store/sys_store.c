@@ -77,7 +77,7 @@ int image_store_init(struct image_store *s, const struct image_store_options *op
     s->started_ms = sys_mono_ms();
     s->data_dir = mem_strdup(opt->data_dir);
     s->opt.data_dir = s->data_dir;
-    int r = s->data_dir == NULL ? -ENOMEM : open_database(s, e);
+    int r = open_database(s, e);
     if (r == 0) {
         r = image_blobs_init(s, e);
     }
@@ -152,16 +152,13 @@ static int pin_locked(struct image_store *s, const char *text)
         return 0;
     }
     pin = mem_zalloc(sizeof(*pin));
-    if (pin == NULL) {
-        return -ENOMEM;
-    }
     int r = str_copy(pin->digest, sizeof(pin->digest), str_of(text));
     INSIST(r == 0);
     pin->count = 1;
     r = map_add(&s->pins, str_of(pin->digest), pin);
     if (r < 0) {
         mem_free(pin);
-        return -ENOMEM;
+        return r;
     }
     return 0;
 }
@@ -208,12 +205,9 @@ static int by_digest(const void *a, const void *b)
     return digest_cmp(a, b);
 }
 
-int image_store_protect(struct image_store *s, const struct digest *digests, size_t len)
+void image_store_protect(struct image_store *s, const struct digest *digests, size_t len)
 {
     struct digest *sorted = len != 0 ? mem_dup(digests, len * sizeof(*digests)) : NULL;
-    if (len != 0 && sorted == NULL) {
-        return -ENOMEM;
-    }
     if (len != 0) {
         qsort(sorted, len, sizeof(*sorted), by_digest);
     }
@@ -223,7 +217,6 @@ int image_store_protect(struct image_store *s, const struct digest *digests, siz
     s->protected_len = len;
     pthread_mutex_unlock(&s->brief);
     mem_free(before);
-    return 0;
 }
 
 bool image_store_is_protected(struct image_store *s, const char *digest)

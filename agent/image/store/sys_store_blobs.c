@@ -272,7 +272,7 @@ int image_blob_load(struct image_store *s, const struct digest *d, size_t max, s
     }
     char *p = buf_reserve(out, (size_t)size);
     if (p == NULL) {
-        return err_set(e, -ENOMEM, "cannot read blob %s", text);
+        return err_set(e, -ENOBUFS, "cannot read blob %s", text);
     }
     ssize_t n = sys_read_full(fd, p, (size_t)size);
     if (n < 0) {

@@ -120,9 +120,6 @@ static int let_go(struct image_store *s, int64_t repo, const char *digest, unsig
         return r < 0 ? r : 0;
     }
     struct digest_list AUTO_MEM *children = mem_alloc(sizeof(*children));
-    if (children == NULL) {
-        return -ENOMEM;
-    }
     r = list_children(s, repo, digest, children, e);
     if (r == 0) {
         sqlite3_stmt *q =
@@ -189,9 +186,6 @@ static int delete_rows(struct image_store *s, const struct digest_list *list, st
 static int remove_dead(struct image_store *s, struct image_pruned *ret, struct err *e)
 {
     struct digest_list AUTO_MEM *list = mem_alloc(sizeof(*list));
-    if (list == NULL) {
-        return -ENOMEM;
-    }
     char after[DIGEST_TEXT_CAP] = "";
     for (bool has_more = true; has_more;) {
         int r = list_dead(s, after, list, e);
@@ -303,9 +297,6 @@ bool image_store_is_over(struct image_store *s, uint64_t room)
 static int tidy(struct image_store *s, struct err *e)
 {
     struct digest_list AUTO_MEM *list = mem_alloc(sizeof(*list));
-    if (list == NULL) {
-        return -ENOMEM;
-    }
     int r = image_db_begin(&s->db, e);
     if (r < 0) {
         return r;
@@ -515,9 +506,6 @@ int image_store_forget_lost_blobs(struct image_store *s, struct err *e)
     char last[DIGEST_TEXT_CAP] = "";
     int lost = 0;
     struct digest_list AUTO_MEM *list = mem_alloc(sizeof(*list));
-    if (list == NULL) {
-        return err_set(e, -ENOMEM, "cannot list the blobs");
-    }
     int r = image_db_begin(&s->db, e);
     if (r < 0) {
         return r;

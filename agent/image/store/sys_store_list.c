@@ -203,7 +203,7 @@ int image_store_list_diff_ids(struct image_store *s, struct digest **ret, size_t
     if (r == 0) {
         size_t cap = max < DIFF_IDS_MAX ? (size_t)max : DIFF_IDS_MAX;
         list = mem_calloc(cap + 1, sizeof(*list));
-        r = list == NULL ? -ENOMEM : read_diff_ids(s, list, &n, e);
+        r = read_diff_ids(s, list, &n, e);
     }
     pthread_mutex_unlock(&s->lock);
     if (r == 0) {

@@ -148,9 +148,6 @@ static int take_layers(struct image_store *s, const struct image_manifest *m,
                        struct image_resolved *image, struct err *e)
 {
     image->layers = mem_calloc(m->entries_len, sizeof(*image->layers));
-    if (image->layers == NULL) {
-        return -ENOMEM;
-    }
     image->layers_len = m->entries_len;
     for (size_t i = 0; i < m->entries_len; i++) {
         struct image_resolved_layer *layer = &image->layers[i];
@@ -241,9 +238,6 @@ int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,
     }
     const struct digest found = at.digest;
     struct image_resolved *image = mem_zalloc(sizeof(*image));
-    if (image == NULL) {
-        return err_set(e, -ENOMEM, "cannot resolve an image");
-    }
     image->digest = at.digest;
     image->tagged_us = at.tagged_us;
     r = find_manifest(s, &at, &m, image, e);

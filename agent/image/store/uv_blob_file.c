@@ -22,14 +22,9 @@ static void discard_work(void *job)
 
 void image_blob_file_discard(struct image_store *store, const char *name, int fd)
 {
-    struct discard here = { .store = store, .fd = fd };
     struct discard *job = scope_open(scope_of(store), sizeof(*job), NULL);
-    str_copy(here.name, sizeof(here.name), str_of(name));
-    if (job == NULL) {
-        discard_work(&here);
-        return;
-    }
-    *job = here;
+    *job = (struct discard){ .store = store, .fd = fd };
+    str_copy(job->name, sizeof(job->name), str_of(name));
     scope_end(scope_of(job)); /* nothing waits for the job below; it still runs */
     SCOPE_WORK(&job, discard_work, NULL, NULL);
 }
@@ -49,9 +44,6 @@ struct image_blob_file *image_blob_file_new(struct scope *scope, struct image_st
                                             const char *repository, enum digest_algo algo)
 {
     struct image_blob_file *f = scope_alloc(scope, sizeof(*f), file_release);
-    if (f == NULL) {
-        return NULL;
-    }
     f->store = store;
     f->fd = -1;
     f->algo = algo;
@@ -107,7 +99,7 @@ static int rehash(struct image_blob_file *f)
 {
     struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;
     char AUTO_MEM *bytes = mem_alloc(REHASH_BYTES);
-    if (bytes == NULL || digest_ctx_new(f->want.algo, &ctx) < 0) {
+    if (digest_ctx_new(f->want.algo, &ctx) < 0) {
         return err_set(&f->error, -ENOMEM, "cannot hash an upload");
     }
     for (uint64_t at = 0; at < f->size;) {

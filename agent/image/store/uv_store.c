@@ -71,23 +71,17 @@ static void op_release(void *job)
 }
 
 /* Copies op and call into a new child of `scope`, and starts the pool job. */
-static int start(struct image_store *s, struct scope *scope, struct store_op op,
-                 struct store_call call)
+static void start(struct image_store *s, struct scope *scope, struct store_op op,
+                  struct store_call call)
 {
     struct store_call *c = scope_open(scope, sizeof(*c), NULL);
-    call.op = c != NULL ? scope_alloc(scope_of(c), sizeof(op), op_release) : NULL;
-    if (call.op == NULL) {
-        scope_end(c != NULL ? scope_of(c) : NULL);
-        mem_free(op.changes);
-        return -ENOMEM;
-    }
+    call.op = scope_alloc(scope_of(c), sizeof(op), op_release);
     scope_hold(scope_of(s)); /* the caller's scope may outlive the store's */
     op.store = s;
     buf_init(&op.text, LIST_MAX);
     *call.op = op;
     *c = call;
     SCOPE_WORK(&c->op, op_work, op_done, c);
-    return 0;
 }
 
 /* ---- resolve ---- */
@@ -110,11 +104,11 @@ static void resolve_done(const struct store_call *call, struct store_op *op)
     call->fn.resolve(call->arg, op->status, TAKE(op->image), &op->error);
 }
 
-int image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
-                        image_resolve_fn *fn, void *arg)
+void image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                         image_resolve_fn *fn, void *arg)
 {
-    return start(s, scope, (struct store_op){ .run = resolve_run, .ref = *ref },
-                 (struct store_call){ .done = resolve_done, .fn.resolve = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = resolve_run, .ref = *ref },
+          (struct store_call){ .done = resolve_done, .fn.resolve = fn, .arg = arg });
 }
 
 /* ---- base ---- */
@@ -129,11 +123,11 @@ static void base_done(const struct store_call *call, struct store_op *op)
     call->fn.base(call->arg, op->status, buf_str(&op->text), &op->missing, &op->error);
 }
 
-int image_store_base(struct image_store *s, struct scope *scope,
-                     const struct image_base_request *request, image_base_fn *fn, void *arg)
+void image_store_base(struct image_store *s, struct scope *scope,
+                      const struct image_base_request *request, image_base_fn *fn, void *arg)
 {
-    return start(s, scope, (struct store_op){ .run = base_run, .base = *request },
-                 (struct store_call){ .done = base_done, .fn.base = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = base_run, .base = *request },
+          (struct store_call){ .done = base_done, .fn.base = fn, .arg = arg });
 }
 
 /* ---- list ---- */
@@ -148,10 +142,10 @@ static void list_done(const struct store_call *call, struct store_op *op)
     call->fn.text(call->arg, op->status, op->status < 0 ? STR("") : buf_str(&op->text), &op->error);
 }
 
-int image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
+void image_store_list(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
 {
-    return start(s, scope, (struct store_op){ .run = list_run },
-                 (struct store_call){ .done = list_done, .fn.text = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = list_run },
+          (struct store_call){ .done = list_done, .fn.text = fn, .arg = arg });
 }
 
 static void tags_run(struct store_op *op)
@@ -159,11 +153,11 @@ static void tags_run(struct store_op *op)
     op->status = image_store_tags_json(op->store, op->all, &op->text, &op->error);
 }
 
-int image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
-                     void *arg)
+void image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
+                      void *arg)
 {
-    return start(s, scope, (struct store_op){ .run = tags_run, .all = all },
-                 (struct store_call){ .done = list_done, .fn.text = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = tags_run, .all = all },
+          (struct store_call){ .done = list_done, .fn.text = fn, .arg = arg });
 }
 
 static void holds_run(struct store_op *op)
@@ -171,10 +165,10 @@ static void holds_run(struct store_op *op)
     op->status = image_store_holds_text(op->store, &op->text, &op->error);
 }
 
-int image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
+void image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg)
 {
-    return start(s, scope, (struct store_op){ .run = holds_run },
-                 (struct store_call){ .done = list_done, .fn.text = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = holds_run },
+          (struct store_call){ .done = list_done, .fn.text = fn, .arg = arg });
 }
 
 static void diff_ids_run(struct store_op *op)
@@ -187,11 +181,11 @@ static void diff_ids_done(const struct store_call *call, struct store_op *op)
     call->fn.diff_ids(call->arg, op->status, op->diff_ids, op->diff_ids_len, &op->error);
 }
 
-int image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
-                         void *arg)
+void image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,
+                          void *arg)
 {
-    return start(s, scope, (struct store_op){ .run = diff_ids_run },
-                 (struct store_call){ .done = diff_ids_done, .fn.diff_ids = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = diff_ids_run },
+          (struct store_call){ .done = diff_ids_done, .fn.diff_ids = fn, .arg = arg });
 }
 
 /* ---- retag ---- */
@@ -206,17 +200,13 @@ static void retag_done(const struct store_call *call, struct store_op *op)
     call->fn.done(call->arg, op->status, &op->error);
 }
 
-int image_store_retag(struct image_store *s, struct scope *scope,
-                      const struct image_tag_change *changes, size_t len, image_done_fn *fn,
-                      void *arg)
+void image_store_retag(struct image_store *s, struct scope *scope,
+                       const struct image_tag_change *changes, size_t len, image_done_fn *fn,
+                       void *arg)
 {
     struct image_tag_change *copy = mem_dup(changes, len * sizeof(*changes));
-    if (copy == NULL) {
-        return -ENOMEM;
-    }
-    return start(s, scope,
-                 (struct store_op){ .run = retag_run, .changes = copy, .changes_len = len },
-                 (struct store_call){ .done = retag_done, .fn.done = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = retag_run, .changes = copy, .changes_len = len },
+          (struct store_call){ .done = retag_done, .fn.done = fn, .arg = arg });
 }
 
 /* ---- removing ---- */
@@ -236,17 +226,17 @@ static void pruned_done(const struct store_call *call, struct store_op *op)
     call->fn.pruned(call->arg, op->status, &op->pruned, &op->error);
 }
 
-int image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
-                       image_pruned_fn *fn, void *arg)
+void image_store_delete(struct image_store *s, struct scope *scope, const struct image_ref *ref,
+                        image_pruned_fn *fn, void *arg)
 {
-    return start(s, scope, (struct store_op){ .run = delete_run, .ref = *ref },
-                 (struct store_call){ .done = pruned_done, .fn.pruned = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = delete_run, .ref = *ref },
+          (struct store_call){ .done = pruned_done, .fn.pruned = fn, .arg = arg });
 }
 
-int image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg)
+void image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg)
 {
-    return start(s, scope, (struct store_op){ .run = prune_run },
-                 (struct store_call){ .done = pruned_done, .fn.pruned = fn, .arg = arg });
+    start(s, scope, (struct store_op){ .run = prune_run },
+          (struct store_call){ .done = pruned_done, .fn.pruned = fn, .arg = arg });
 }
 
 /* ---- automatic pruning ---- */
@@ -276,8 +266,9 @@ static void sweep_run(struct store_op *op)
 static void start_by_itself(struct image_store *s, void (*run)(struct store_op *))
 {
     if (!s->pruning) {
-        s->pruning = start(s, scope_of(s), (struct store_op){ .run = run },
-                           (struct store_call){ .done = auto_prune_done }) == 0;
+        start(s, scope_of(s), (struct store_op){ .run = run },
+              (struct store_call){ .done = auto_prune_done });
+        s->pruning = true;
     }
 }
 
@@ -300,9 +291,6 @@ int image_store_open(struct scope *parent, const struct image_store_options *opt
                      struct image_store **ret, struct err *e)
 {
     struct image_store *s = scope_open(parent, sizeof(*s), store_release);
-    if (s == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the image store");
-    }
     int r = image_store_init(s, opt, e);
     if (r < 0) {
         scope_end(scope_of(s));

@@ -94,18 +94,10 @@ void job_w_signal(struct json_w *w, const struct fields_row *f, const void *s)
 
 /* --- lists --- */
 
-int job_list_add(struct job_list *l, struct str s)
+void job_list_add(struct job_list *l, struct str s)
 {
-    char *copy = mem_strndup(s.n != 0 ? s.p : "", s.n);
-    char **v = copy != NULL ? mem_realloc(l->v, (l->n + 1) * sizeof *v) : NULL;
-
-    if (v == NULL) {
-        mem_free(copy);
-        return -ENOMEM;
-    }
-    l->v = v;
-    l->v[l->n++] = copy;
-    return 0;
+    l->v = mem_realloc(l->v, (l->n + 1) * sizeof *l->v);
+    l->v[l->n++] = mem_strndup(s.p, s.n);
 }
 
 bool job_list_has(const struct job_list *l, const char *entry)
@@ -133,7 +125,7 @@ static size_t env_name_len(const char *entry)
     return (size_t)(strchrnul(entry, '=') - entry);
 }
 
-int job_env_set(struct job_list *env, struct str name, struct str value)
+void job_env_set(struct job_list *env, struct str name, struct str value)
 {
     AUTO_BUF struct buf b = BUF_INIT(SIZE_MAX / 2);
     size_t at = 0;
@@ -141,24 +133,18 @@ int job_env_set(struct job_list *env, struct str name, struct str value)
     buf_addstr(&b, name);
     buf_addc(&b, '=');
     buf_addstr(&b, value);
-    if (buf_error(&b) != 0) {
-        return -ENOMEM;
-    }
     while (at < env->n && str_cmp((struct str){ env->v[at], env_name_len(env->v[at]) }, name) < 0) {
         at++;
     }
     if (at < env->n && str_eq((struct str){ env->v[at], env_name_len(env->v[at]) }, name)) {
         mem_free(env->v[at]);
         env->v[at] = buf_take(&b);
-        return 0;
+        return;
     }
-    if (job_list_add(env, STR("")) != 0) {
-        return -ENOMEM;
-    }
+    job_list_add(env, STR(""));
     mem_free(env->v[env->n - 1]);
     memmove(&env->v[at + 1], &env->v[at], (env->n - 1 - at) * sizeof env->v[0]);
     env->v[at] = buf_take(&b);
-    return 0;
 }
 
 /* --- the job --- */
@@ -190,20 +176,19 @@ const char *job_speaks_name(enum job_speaks speaks)
     return speaks == JOB_SPEAKS_LAMBDA ? "lambda" : speaks == JOB_SPEAKS_HTTP ? "http" : "none";
 }
 
-int job_take_trigger_options(struct job *j, const struct json *v)
+void job_take_trigger_options(struct job *j, const struct json *v)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TRIGGERS_MAX);
     struct json_w w;
 
     if (v == NULL || v->type != JSON_OBJECT) {
-        return 0;
+        return;
     }
     json_w_init(&w, &text, false);
     json_w_value(&w, v);
     if (buf_error(&text) != 0) {
-        return buf_error(&text) == -ENOMEM ? -ENOMEM : 0;
+        return;
     }
     mem_free(j->trigger_options);
     j->trigger_options = buf_take(&text);
-    return 0;
 }

@@ -108,7 +108,7 @@ int job_callers_check(const struct job *j, struct str text, struct err *e)
     int rc = job_json_parse(text, &doc, NULL);
 
     if (rc != 0 || json_root(doc)->type != JSON_OBJECT) {
-        return rc == -ENOMEM ? err_set(e, rc, "cannot read the options of a run") : 0;
+        return 0;
     }
     JSON_EACH (v, json_root(doc)) {
         struct str unused;
@@ -132,22 +132,20 @@ int job_callers_check(const struct job *j, struct str text, struct err *e)
     return 0;
 }
 
-int job_take_callers(struct job *j, const struct json *v)
+void job_take_callers(struct job *j, const struct json *v)
 {
     struct job_list l = { 0 };
     struct str s;
 
     if (v == NULL || v->type != JSON_ARRAY) {
-        return 0;
+        return;
     }
     JSON_EACH (item, v) {
-        if (l.n < CALLERS_MAX && json_str(item, &s) && job_list_add(&l, s) != 0) {
-            job_list_release(&l);
-            return -ENOMEM;
+        if (l.n < CALLERS_MAX && json_str(item, &s)) {
+            job_list_add(&l, s);
         }
     }
     job_list_release(&j->callers);
     j->callers = l;
     j->has_callers = true;
-    return 0;
 }

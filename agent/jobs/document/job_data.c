@@ -1,5 +1,4 @@
 /* Parses and writes the document's fields "disk", "mounts", "devices" and "files". */
-#include <errno.h>
 #include <stdio.h>
 
 #include "agent/jobs/document/job_parse_internal.h"
@@ -18,8 +17,8 @@ static const char *field_of(char dst[FIELD_CAP], const char *within, struct str 
 
 static struct needs *needs_of(struct job_parse *p)
 {
-    if (p->j->needs == NULL && (p->j->needs = mem_zalloc(sizeof *p->j->needs)) == NULL) {
-        p->r = -ENOMEM;
+    if (p->j->needs == NULL) {
+        p->j->needs = mem_zalloc(sizeof *p->j->needs);
     }
     return p->j->needs;
 }
@@ -218,9 +217,6 @@ static void parse_mount(struct job_parse *p, const char *field, const struct jso
         return;
     }
     struct needs *n = needs_of(p);
-    if (n == NULL) {
-        return;
-    }
     struct needs_mount *m = &n->mounts[n->mounts_len];
     *m = (struct needs_mount){ .cache_bytes = cache ? cache_default : 0 };
     JSON_EACH (item, v) {
@@ -279,12 +275,12 @@ static struct needs_device *device_of(struct job_parse *p, const char *field, st
         return NULL;
     }
     struct needs *n = needs_of(p);
-    for (size_t i = 0; n != NULL && i < n->devices_len; i++) {
+    for (size_t i = 0; i < n->devices_len; i++) {
         if (str_eqs(kind, n->devices[i].kind)) {
             return &n->devices[i];
         }
     }
-    if (n == NULL || n->devices_len == NEEDS_KINDS_MAX) {
+    if (n->devices_len == NEEDS_KINDS_MAX) {
         job_parse_bad(p, field, "at most %d kinds of devices are allowed", NEEDS_KINDS_MAX);
         return NULL;
     }

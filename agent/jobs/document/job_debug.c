@@ -21,37 +21,36 @@ static int set_command(struct job *j, const struct job_debug_args *d, struct err
     if (d->command != NULL) {
         job_parse_command(&p, d->command);
     }
-    if (p.r != 0 || (j->command.n == 0 && job_list_add(&j->command, str_of(d->shell)) != 0)) {
-        return err_set(e, -ENOMEM, "cannot build the command");
+    if (j->command.n == 0) {
+        job_list_add(&j->command, str_of(d->shell));
     }
     return job_problems_say(&problems, e);
 }
 
 /* Removes the worker from the document. A worker gets the variables of a web hook or an event with
  * each payload, so they move to the environment. */
-static int drop_worker(struct job *j)
+static void drop_worker(struct job *j)
 {
-    int rc = 0;
-
-    for (size_t i = 0; rc == 0 && i < j->context.n; i++) {
+    for (size_t i = 0; i < j->context.n; i++) {
         struct str value = str_of(j->context.v[i]);
         struct str name = STR("");
         (void)str_split(&value, '=', &name);
-        rc = job_env_set(&j->env, name, value.n != 0 ? value : STR(""));
+        job_env_set(&j->env, name, value.n != 0 ? value : STR(""));
     }
     job_list_release(&j->context);
     j->worker = (struct job_worker){ .speaks = JOB_NO_WORKER };
-    return rc;
 }
 
 /* Prefers the given node, because volumes and caches are local to a node. */
-static int prefer_node(struct job *j, const char *node)
+static void prefer_node(struct job *j, const char *node)
 {
     char wish[16 + RUN_NODE_CAP];
 
     (void)snprintf(wish, sizeof wish, "node.name=%s", node);
     job_list_release(&j->prefer);
-    return node[0] != '\0' ? job_list_add(&j->prefer, str_of(wish)) : 0;
+    if (node[0] != '\0') {
+        job_list_add(&j->prefer, str_of(wish));
+    }
 }
 
 int job_make_debug(struct job *j, const struct job_debug_args *d, struct err *e)
@@ -59,10 +58,10 @@ int job_make_debug(struct job *j, const struct job_debug_args *d, struct err *e)
     if (d->term.n > TERM_MAX || !str_is_printable(d->term)) {
         return err_say(e, -EINVAL, "term: must be at most %d printable characters", TERM_MAX);
     }
-    if (drop_worker(j) != 0 || prefer_node(j, d->node) != 0 ||
-        (d->term.n != 0 && j->env.n < JOB_ENV_MAX &&
-         job_env_set(&j->env, STR("TERM"), d->term) != 0)) {
-        return err_set(e, -ENOMEM, "cannot build the document of a debug run");
+    drop_worker(j);
+    prefer_node(j, d->node);
+    if (d->term.n != 0 && j->env.n < JOB_ENV_MAX) {
+        job_env_set(&j->env, STR("TERM"), d->term);
     }
     j->callbacks = mem_free(j->callbacks);
     j->init = JOB_INIT_AGENT;

@@ -235,42 +235,35 @@ struct job *job_free(struct job *j)
     return NULL;
 }
 
-/* Replaces the pointers that j shares with another job by copies. If memory runs out, returns false
- * and leaves NULL in place of the missing copies. */
-static bool make_own(const struct job_field *table, struct job *j)
+/* Replaces the pointers that j shares with another job by copies. */
+static void make_own(const struct job_field *table, struct job *j)
 {
-    bool ok = true;
-
     JOB_FIELDS_EACH (f, table) {
         void *at = (char *)j + f->row.at;
         if (f->members != NULL) {
-            ok = make_own(f->members, j) && ok;
+            make_own(f->members, j);
         } else if (f->owns == JOB_OWNS_LIST) {
             const struct job_list from = *(struct job_list *)at;
             *(struct job_list *)at = (struct job_list){ 0 };
             for (size_t i = 0; i < from.n; i++) {
-                ok = ok && job_list_add(at, str_of(from.v[i])) == 0;
+                job_list_add(at, str_of(from.v[i]));
             }
         } else if (f->owns != JOB_OWNS_NOTHING && *(void **)at != NULL) {
             void **p = at;
             *p = f->owns == JOB_OWNS_NEEDS ? mem_dup(*p, sizeof *j->needs) : mem_strdup(*p);
-            ok = ok && *p != NULL;
         }
     }
-    return ok;
 }
 
 struct job *job_dup(const struct job *j)
 {
     struct job *d = mem_dup(j, sizeof *j);
 
-    if (d == NULL) {
-        return NULL;
-    }
     d->has_payload = false;
     d->payload = NULL;
     d->payload_len = 0;
-    return make_own(job_fields, d) ? d : job_free(d);
+    make_own(job_fields, d);
+    return d;
 }
 
 /* --- as JSON --- */

@@ -17,46 +17,46 @@ void job_parse_given(struct job_parse *p, const struct json *v)
 {
     struct str name;
 
-    for (v = json_at(v, 0); p->r == 0 && json_str(v, &name); v = v->next) {
-        p->r = job_list_add(&p->j->given, name);
+    for (v = json_at(v, 0); json_str(v, &name); v = v->next) {
+        job_list_add(&p->j->given, name);
     }
 }
 
-static int add_name(struct job *j, const char *option, struct str member)
+static void add_name(struct job *j, const char *option, struct str member)
 {
-    AUTO_BUF struct buf name = BUF_INIT(JOB_TEXT_MAX);
+    AUTO_BUF struct buf name = BUF_INIT(SIZE_MAX / 2);
 
     (void)buf_addf(&name, "%s%s", option, member.n != 0 ? "." : "");
-    return buf_addstr(&name, member) != 0 ? -ENOMEM : job_list_add(&j->given, buf_str(&name));
+    (void)buf_addstr(&name, member);
+    job_list_add(&j->given, buf_str(&name));
 }
 
-int job_note_given(struct job *j, const struct job *base, const struct json *options)
+void job_note_given(struct job *j, const struct job *base, const struct json *options)
 {
     static const char *const names[] = { "env",    "labels", "require", "args",    "command",
                                          "memory", "cpus",   "timeout", "priority" };
     char index[24];
-    int rc = 0;
 
-    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(names); i++) {
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
         const struct json *v = json_given(options, names[i]);
         if (v == NULL) {
             continue;
         }
         if (strcmp(names[i], "args") == 0) {
             (void)snprintf(index, sizeof index, "%zu", base->command.n);
-            rc = add_name(j, "args", str_of(index));
+            add_name(j, "args", str_of(index));
         } else if (!str_among(str_of(names[i]), "env labels require")) {
-            rc = add_name(j, names[i], STR(""));
+            add_name(j, names[i], STR(""));
         } else if (v->type == JSON_OBJECT || v->type == JSON_ARRAY) {
             JSON_EACH (m, v) {
                 const bool is_item = v->type == JSON_ARRAY && m->type == JSON_STRING;
-                rc = rc == 0 ? add_name(j, names[i], is_item ? m->u.s : m->key) : rc;
+                add_name(j, names[i], is_item ? m->u.s : m->key);
             }
         }
     }
-    return rc == 0 && j->given.n != 0 && base->trigger_options != NULL
-               ? add_name(j, "trigger", STR(""))
-               : rc;
+    if (j->given.n != 0 && base->trigger_options != NULL) {
+        add_name(j, "trigger", STR(""));
+    }
 }
 
 /* Adds a label in the order of names. -EEXIST; -E2BIG: it exceeds the limits. */
@@ -81,29 +81,28 @@ static int insert_label(struct job *j, const struct json *label)
     }
     json_w_end(&w);
     if (buf_error(&text) != 0 || json_root(doc)->count >= JOB_LABELS_MAX) {
-        return buf_error(&text) == -ENOMEM ? -ENOMEM : -E2BIG;
+        return -E2BIG;
     }
     (void)str_copy(j->labels, sizeof j->labels, buf_str(&text));
-    return add_name(j, "labels", label->key);
+    add_name(j, "labels", label->key);
+    return 0;
 }
 
-int job_inherit_labels(struct job *j, struct str labels, size_t *ret_dropped)
+void job_inherit_labels(struct job *j, struct str labels, size_t *ret_dropped)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     const bool has_trigger_mark = j->given.n != 0 || j->trigger_options == NULL;
     int rc = job_json_parse(labels, &doc, NULL);
 
     *ret_dropped = 0;
-    for (const struct json *m = rc == 0 ? json_root(doc)->child : NULL; m != NULL && rc != -ENOMEM;
-         m = m->next) {
+    for (const struct json *m = rc == 0 ? json_root(doc)->child : NULL; m != NULL; m = m->next) {
         /* These labels mark the runs of IronWorker's API. */
         rc = str_starts(m->key, "iron.") ? 0 : insert_label(j, m);
         *ret_dropped += rc == -E2BIG;
     }
-    if (rc == -ENOMEM) {
-        return rc;
+    if (!has_trigger_mark && j->given.n != 0) {
+        add_name(j, "trigger", STR(""));
     }
-    return has_trigger_mark || j->given.n == 0 ? 0 : add_name(j, "trigger", STR(""));
 }
 
 /* Makes an entry of `require` or `env` differ from every valid one. */
@@ -134,7 +133,7 @@ static int remove_label(struct job *j, struct str name)
         }
     }
     json_w_end(&w);
-    return buf_error(&rest) != 0 ? -ENOMEM : str_copy(j->labels, sizeof j->labels, buf_str(&rest));
+    return str_copy(j->labels, sizeof j->labels, buf_str(&rest));
 }
 
 /* The job's own value is unknown. Any value that differs from the run's does as well. */
@@ -149,7 +148,10 @@ static int remove_option(struct job *j, struct str name)
     j->limits.timeout_ms += str_eqs(option, "timeout");
     j->policy.priority += str_eqs(option, "priority");
     if (name.n == 0) {
-        return str_eqs(option, "command") ? job_list_add(&j->command, STR("")) : 0;
+        if (str_eqs(option, "command")) {
+            job_list_add(&j->command, STR(""));
+        }
+        return 0;
     }
     if (str_eqs(option, "env")) {
         blank_entry(&j->env, name, '=');

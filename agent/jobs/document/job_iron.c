@@ -1,7 +1,6 @@
 /* Parses and reads the member "iron" of a job document (job_iron.h). */
 #include "agent/jobs/job_iron.h"
 
-#include <errno.h>
 #include <stdio.h>
 
 #include "agent/jobs/document/job_parse_internal.h"
@@ -78,8 +77,10 @@ void job_parse_iron(struct job_parse *p, const struct json *v)
         }
     }
     json_w_end(&w);
+    if (buf_error(&text) != 0) {
+        job_parse_bad(p, "iron", "is longer than %d bytes", JOB_TEXT_MAX);
+    }
     p->j->iron = buf_take(&text);
-    p->r = p->j->iron == NULL ? -ENOMEM : p->r;
 }
 
 void job_parse_check_iron(struct job_parse *p)
@@ -99,12 +100,12 @@ void job_parse_check_iron(struct job_parse *p)
     }
 }
 
-int job_iron_read(const struct job *j, struct job_iron *ret)
+void job_iron_read(const struct job *j, struct job_iron *ret)
 {
     struct json_doc *doc = NULL;
 
-    if (j->iron != NULL && json_parse(j->iron, strlen(j->iron), NULL, &doc, NULL) != 0) {
-        return -ENOMEM; /* the text was parsed before, so only memory can be lacking */
+    if (j->iron != NULL) {
+        INSIST(json_parse(j->iron, strlen(j->iron), NULL, &doc, NULL) == 0); /* we wrote it */
     }
     const struct json *root = doc != NULL ? json_root(doc) : NULL;
     *ret = (struct job_iron){ .doc = doc,
@@ -117,7 +118,6 @@ int job_iron_read(const struct job *j, struct job_iron *ret)
                               .stack = json_text(root, "stack"),
                               .file_name = json_text(root, "file_name"),
                               .config = str_of(json_text(root, "config")) };
-    return 0;
 }
 
 void job_iron_release(struct job_iron *iron)

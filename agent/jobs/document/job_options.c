@@ -59,15 +59,15 @@ static void w_variables(struct json_w *w, const struct job_list *base, const str
     }
 }
 
-/* Parses stored JSON. Returns NULL for an empty text, or after setting the error of `out` if memory
- * runs out. */
+/* Parses stored JSON. Returns NULL for an empty text, or after setting the error of `out` for an
+ * invalid one. */
 static const struct json *parsed(const char *text, struct json_doc **ret, struct buf *out)
 {
     if (text == NULL || text[0] == '\0') {
         return NULL;
     }
     if (json_parse(text, strlen(text), NULL, ret, NULL) != 0) {
-        out->error = -ENOMEM; /* the text was parsed before, so only memory can be lacking */
+        out->error = -EINVAL;
         return NULL;
     }
     return json_root(*ret);
@@ -209,14 +209,14 @@ static int copy_callbacks(const struct job *base, const struct job *run, struct 
     json_w_end(&w);
     mem_free(to->callbacks);
     to->callbacks = buf_error(&text) == 0 ? buf_take(&text) : NULL;
-    return to->callbacks != NULL ? 0 : -ENOMEM;
+    return to->callbacks != NULL ? 0 : -ENOBUFS;
 }
 
 int job_options_copy_rest(const struct job *base, const struct job *run, struct job *to)
 {
     to->delivery = mem_free(to->delivery);
-    if (run->delivery != NULL && (to->delivery = mem_strdup(run->delivery)) == NULL) {
-        return -ENOMEM;
+    if (run->delivery != NULL) {
+        to->delivery = mem_strdup(run->delivery);
     }
     return copy_callbacks(base, run, to);
 }

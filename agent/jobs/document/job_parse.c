@@ -90,10 +90,7 @@ static void add_job_labels(struct job_parse *p, const struct json *v, struct lab
     if (p->mode != JOB_OVERRIDE || text[0] == '\0') {
         return;
     }
-    if (json_parse(text, strlen(text), NULL, ret, NULL) != 0) {
-        p->r = -ENOMEM;
-        return;
-    }
+    INSIST(json_parse(text, strlen(text), NULL, ret, NULL) == 0); /* we wrote it */
     JSON_EACH (item, json_root(*ret)) {
         if (!has_member(v, item->key) && l->n < ARRAY_LEN(l->v)) {
             add_label(l, item);
@@ -161,9 +158,7 @@ void job_parse_labels(struct job_parse *p, const struct json *v)
         json_w_str(&w, l.v[i]->u.s);
     }
     json_w_end(&w);
-    if (buf_error(&b) == -ENOMEM) {
-        p->r = -ENOMEM;
-    } else if (buf_error(&b) != 0) {
+    if (buf_error(&b) != 0) {
         job_parse_bad(p, "labels", "are longer than %zu bytes of JSON together",
                       sizeof p->j->labels - 1);
     } else {
@@ -174,12 +169,9 @@ void job_parse_labels(struct job_parse *p, const struct json *v)
 void job_parse_profile(struct job_parse *p, const struct json *v)
 {
     struct job_problem bad;
-    int r = job_parse_profile_key(v, p->j, &bad);
 
-    if (r == -EINVAL) {
+    if (job_parse_profile_key(v, p->j, &bad) != 0) {
         job_parse_bad(p, bad.field, "%s", bad.detail);
-    } else if (r != 0) {
-        p->r = r;
     }
 }
 
@@ -201,10 +193,8 @@ static void get_raw(struct job_parse *p, const char *field, const struct json *v
     }
     json_w_init(&w, &b, false);
     write(&w, v);
-    if (buf_error(&b) == -ENOBUFS) {
+    if (buf_error(&b) != 0) {
         job_parse_bad(p, field, "is longer than %d bytes", JOB_TRIGGERS_MAX);
-    } else if (buf_error(&b) != 0) {
-        p->r = -ENOMEM;
     } else {
         mem_free(*dst);
         *dst = v->count != 0 ? buf_take(&b) : NULL;
@@ -356,7 +346,7 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
             char name[64];
             run_set_text(name, sizeof name, v->key);
             job_parse_bad(p, name, "%s", explain_wrong_mode(f, p->mode));
-        } else if (v->type == JSON_NULL || p->r != 0) {
+        } else if (v->type == JSON_NULL) {
             continue; /* null counts as absent */
         } else if (f->read != NULL) {
             f->read(p, v);
@@ -468,9 +458,7 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
         job_parse_check_loopback(p);
         check_whole(p);
     }
-    if (p->r != 0) {
-        return err_set(e, p->r, "cannot process the job document");
-    }
+
     int r = job_problems_say(p->problems, e);
     return r != 0 || p->stored ? r : check_length(p->j, e);
 }
@@ -550,9 +538,6 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
         return r;
     }
     struct job *j = base != NULL ? job_dup(base) : mem_zalloc(sizeof *j);
-    if (j == NULL) {
-        return err_set(e, -ENOMEM, "cannot process the job document");
-    }
     if (base == NULL) {
         defaults(j, &settings->sandbox);
     } else {
@@ -572,7 +557,9 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
                            .disk_max = settings->sandbox.disk_max,
                            .cache_max = settings->caches.max_bytes,
                            .most = most_of(settings) };
-    p.r = base != NULL ? job_note_given(j, base, json_root(doc)) : 0;
+    if (base != NULL) {
+        job_note_given(j, base, json_root(doc));
+    }
     return parse_into(j, &p, json_root(doc), ret_job, e);
 }
 
@@ -588,9 +575,6 @@ int job_parse_stored(struct str text, struct job **ret_job, struct err *e)
     }
     bool named = json_str(json_get(json_root(doc), "name"), &name);
     struct job *j = mem_zalloc(sizeof *j);
-    if (j == NULL) {
-        return err_set(e, -ENOMEM, "cannot process the job document");
-    }
     struct job_parse p = {
         .stored = true,
         .host_network = true,

@@ -19,7 +19,6 @@ struct job_parse {
     struct str text; /* the document as it was received; empty for a stored document */
     struct job_problems *problems;
     const char *within; /* prefix for field names in problems, such as "retries.", or "" */
-    int r;              /* 0 or -ENOMEM */
     /* The document was accepted earlier. It is parsed without upper bounds, because the node's
      * limits may have changed since. */
     bool stored;
@@ -113,7 +112,7 @@ job_parse_fn job_parse_triggers, job_parse_trigger_options, job_parse_callbacks,
 job_parse_fn job_parse_image_digest;
 /* job_given.c: reads a stored "given", and adds the names of a run's options to it. */
 job_parse_fn job_parse_given;
-int job_note_given(struct job *j, const struct job *base, const struct json *options);
+void job_note_given(struct job *j, const struct job *base, const struct json *options);
 /* The program to run (job_parse_program.c). */
 job_parse_fn job_parse_image, job_parse_entrypoint, job_parse_command, job_parse_env;
 job_parse_fn job_parse_workdir, job_parse_user, job_parse_stop_signal, job_parse_init;

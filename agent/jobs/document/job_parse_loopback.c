@@ -68,7 +68,7 @@ void job_parse_services(struct job_parse *p, const struct json *v)
     }
     job_list_release(&p->j->services);
     (void)job_parse_list(p, "services", v, NEEDS_SERVICES_MAX, STR_NAME_MAX, &names);
-    for (size_t i = 0; i < names.n && p->r == 0; i++) {
+    for (size_t i = 0; i < names.n; i++) {
         bool repeated = false;
         for (size_t k = 0; k < i; k++) {
             repeated = repeated || strcmp(names.v[i], names.v[k]) == 0;
@@ -79,7 +79,7 @@ void job_parse_services(struct job_parse *p, const struct json *v)
                           repeated ? "is listed twice" : "a service's name has " STR_NAME_RULE);
         } else {
             (void)snprintf(text, sizeof text, NEEDS_SERVICE "%s", names.v[i]);
-            p->r = job_list_add(&p->j->services, str_of(text));
+            job_list_add(&p->j->services, str_of(text));
         }
     }
     job_list_release(&names);

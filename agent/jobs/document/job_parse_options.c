@@ -21,8 +21,8 @@ void job_parse_add_args(struct job_parse *p)
                       "together with the command there are %zu arguments; the limit is %d", all,
                       JOB_ARGS_MAX);
     }
-    for (size_t i = 0; i < p->args.n && all <= JOB_ARGS_MAX && p->r == 0; i++) {
-        p->r = job_list_add(command, str_of(p->args.v[i]));
+    for (size_t i = 0; i < p->args.n && all <= JOB_ARGS_MAX; i++) {
+        job_list_add(command, str_of(p->args.v[i]));
     }
     p->j->has_command = p->j->has_command || p->args.n != 0;
     job_list_release(&p->args);

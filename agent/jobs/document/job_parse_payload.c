@@ -7,7 +7,6 @@
 
 static void keep_payload(struct job_parse *p, char *bytes, size_t n)
 {
-    p->r = bytes == NULL ? -ENOMEM : p->r;
     p->j->payload = bytes;
     p->j->payload_len = n;
     p->j->has_payload = true;

@@ -104,8 +104,8 @@ void job_parse_require(struct job_parse *p, const struct json *v)
                       "together with the job's entries there are %zu; the limit is %d",
                       all->n + more.n, JOB_REQUIRE_MAX);
     }
-    for (size_t i = 0; i < more.n && all->n < JOB_REQUIRE_MAX && p->r == 0; i++) {
-        p->r = job_list_add(all, str_of(more.v[i]));
+    for (size_t i = 0; i < more.n && all->n < JOB_REQUIRE_MAX; i++) {
+        job_list_add(all, str_of(more.v[i]));
     }
     job_list_release(&more);
 }

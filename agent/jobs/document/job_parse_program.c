@@ -1,5 +1,4 @@
 /* Parses what a job runs: image, arguments, environment, user, stop signal and init. */
-#include <errno.h>
 #include <stdio.h>
 
 #include "agent/jobs/document/job_parse_internal.h"
@@ -100,7 +99,6 @@ static const struct json *env_as_written(struct job_parse *p, const struct json 
         return env;
     }
     if (json_parse(p->text.p, p->text.n, &limits, doc, NULL) != 0) {
-        p->r = -ENOMEM;
         return env;
     }
     return json_get(json_root(*doc), "env");
@@ -136,9 +134,8 @@ void job_parse_env(struct job_parse *p, const struct json *v)
         } else if (s.n + item->key.n + 1 > JOB_ARG_BYTES_MAX) {
             job_parse_bad(p, where, "has %zu bytes; name and value may have %d", s.n,
                           JOB_ARG_BYTES_MAX);
-        } else if (buf_error(&scratch) != 0 || job_env_set(list, item->key, s) != 0) {
-            p->r = -ENOMEM;
-            return;
+        } else {
+            job_env_set(list, item->key, s);
         }
     }
 }

@@ -2,7 +2,6 @@
  * {"env": "VARIABLE"} or {"at": "~/.pgpass", "mode": "0600"}. Entries are kept as "name=file",
  * sorted by name. A secret for a variable gets the file name "agent.env.VARIABLE", so that releases
  * before 0.3.0, which only know files, keep it and pass it on. */
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -139,8 +138,8 @@ static void secret_mode(struct job_parse *p, const char *field, struct str name,
     (void)snprintf(digits, sizeof digits, "%04o", mode);
     if (mode == 0) {
         job_parse_bad(p, field, "\"mode\" must be octal and let the owner read, such as \"0600\"");
-    } else if (job_env_set(&p->j->secret_modes, name, str_of(digits)) != 0) {
-        p->r = -ENOMEM;
+    } else {
+        job_env_set(&p->j->secret_modes, name, str_of(digits));
     }
 }
 
@@ -155,8 +154,8 @@ static void secret_place(struct job_parse *p, const char *field, struct str name
               : why;
     if (why != NULL) {
         job_parse_bad(p, field, "\"at\" %s", why);
-    } else if (job_env_set(&p->j->secret_places, name, at) != 0) {
-        p->r = -ENOMEM;
+    } else {
+        job_env_set(&p->j->secret_places, name, at);
     }
 }
 
@@ -227,9 +226,8 @@ void job_parse_secrets(struct job_parse *p, const struct json *v)
             if (why[0] != '\0') { /* "" means that the problem was recorded already */
                 job_parse_bad(p, field, "%s", why);
             }
-        } else if (job_env_set(l, map ? item->key : file, file) != 0) {
-            p->r = -ENOMEM;
-            return;
+        } else {
+            job_env_set(l, map ? item->key : file, file);
         }
     }
 }

@@ -1,5 +1,4 @@
 /* Parsers for the single values of a job document's fields. */
-#include <errno.h>
 #include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -48,10 +47,6 @@ void job_parse_copy(struct job_parse *p, struct str s, char **ret)
 {
     char *copy = mem_strndup(s.p, s.n);
 
-    if (copy == NULL) {
-        p->r = -ENOMEM;
-        return;
-    }
     mem_free(*ret);
     *ret = copy;
 }
@@ -204,12 +199,11 @@ bool job_parse_list(struct job_parse *p, const char *field, const struct json *v
             job_parse_bad(p, where, "must be a string, not %s", json_type_name(item->type));
         } else if (s.n > bytes_max) {
             job_parse_bad(p, where, "has %zu bytes; the limit is %zu", s.n, bytes_max);
-        } else if (job_list_add(&l, s) != 0) {
-            p->r = -ENOMEM;
-            break;
+        } else {
+            job_list_add(&l, s);
         }
     }
-    if (p->r != 0 || before != p->problems->n + p->problems->more) {
+    if (before != p->problems->n + p->problems->more) {
         job_list_release(&l);
         return false;
     }

@@ -1,6 +1,5 @@
 /* The field "profile_key": the payload field or request header by which a job's runs are grouped in
  * its profile. */
-#include <errno.h>
 
 #include "agent/jobs/jobs_internal.h"
 #include "common/json_pointer.h"
@@ -51,9 +50,6 @@ int job_parse_profile_key(const struct json *v, struct job *j, struct job_proble
             "request (\"header:X-Size\"; none with credentials)");
     }
     char *copy = mem_strndup(s.p, s.n);
-    if (copy == NULL) {
-        return -ENOMEM;
-    }
     mem_free(j->profile_key);
     j->profile_key = copy;
     return 0;

@@ -86,8 +86,8 @@ static void read_context(struct job_parse *p, const struct json *context)
         return;
     }
     JSON_EACH (item, context) {
-        if (json_str(item, &value) && job_env_set(&p->j->context, item->key, value) != 0) {
-            p->r = -ENOMEM;
+        if (json_str(item, &value)) {
+            job_env_set(&p->j->context, item->key, value);
         }
     }
 }

@@ -189,7 +189,7 @@ static struct job_demand_pair *pair_of(struct job_queue_demand *d, unsigned grou
 }
 
 /* Finds or creates the queue's sums for a node requirement, and returns their GROUP_… number. Sums
- * that count no run are reused. Returns GROUP_OTHER if there is no memory or no free group. */
+ * that count no run are reused. Returns GROUP_OTHER if there is no free group. */
 static uint8_t group_for(struct job_queue_demand *d, const char *requirement)
 {
     size_t unused = d->len;

@@ -1,4 +1,3 @@
-#include <errno.h>
 
 #include "agent/jobs/job_fields.h"
 #include "agent/jobs/queue/job_core_internal.h"
@@ -109,18 +108,12 @@ struct run *job_core_unpack(struct job_core *c, const struct job_entry *e)
 void job_core_pack(struct job_entry *e, const struct run *r)
 {
     size_t need = packed_size(r);
-    size_t detail_cut = 0;
     /* Take the old record out of the queue's demand sums; the new one is added at the end. */
     const bool is_demand = job_core_demand_leave(e);
 
     if (need > e->packed_cap) {
-        uint8_t *p = mem_realloc(e->packed, need);
-        if (p != NULL) {
-            e->packed = p;
-            e->packed_cap = (uint32_t)need;
-        } else {
-            detail_cut = need - e->packed_cap;
-        }
+        e->packed = mem_realloc(e->packed, need);
+        e->packed_cap = (uint32_t)need;
     }
     uint8_t *p = e->packed + PACKED_BITS;
     memset(e->packed, 0, PACKED_BITS);
@@ -137,12 +130,7 @@ void job_core_pack(struct job_entry *e, const struct run *r)
             continue;
         }
         const char *text = (const char *)r + f->at;
-        size_t n = strlen(text);
-        if (text == r->detail) {
-            /* Only the detail can fail to fit: space for everything else was reserved. */
-            INSIST(n >= detail_cut);
-            n -= detail_cut;
-        }
+        const size_t n = strlen(text);
         memcpy(p, text, n);
         p[n] = '\0';
         p += n + 1;
@@ -154,20 +142,18 @@ void job_core_pack(struct job_entry *e, const struct run *r)
     }
 }
 
-static bool move_packed(struct job_entry *e, size_t used, size_t cap)
+static void move_packed(struct job_entry *e, size_t used, size_t cap)
 {
-    uint8_t *p = cap != e->packed_cap ? mem_alloc(cap) : NULL;
-
     INSIST(used <= cap && used <= e->packed_cap);
-    if (p == NULL) {
-        return cap <= e->packed_cap;
+    if (cap == e->packed_cap) {
+        return;
     }
     /* Copy instead of resizing in place, so that the next run can reuse the large block. */
+    uint8_t *p = mem_alloc(cap);
     memcpy(p, e->packed, used);
     mem_free(e->packed);
     e->packed = p;
     e->packed_cap = (uint32_t)cap;
-    return true;
 }
 
 void job_core_fold(struct job_entry *e, const struct run *r)
@@ -175,15 +161,17 @@ void job_core_fold(struct job_entry *e, const struct run *r)
     size_t used = packed_size(r);
 
     if (used + PACKED_WAIT_SPARE < e->packed_cap) {
-        (void)move_packed(e, used, used + PACKED_WAIT_SPARE);
+        move_packed(e, used, used + PACKED_WAIT_SPARE);
     }
 }
 
-bool job_core_unfold(struct job_entry *e, const struct run *r)
+void job_core_unfold(struct job_entry *e, const struct run *r)
 {
     size_t most = packed_most(r);
 
-    return e->packed_cap >= most || move_packed(e, packed_size(r), most);
+    if (e->packed_cap < most) {
+        move_packed(e, packed_size(r), most);
+    }
 }
 
 struct job_queue *job_core_queue(const struct job_core *c, struct str name)
@@ -245,9 +233,6 @@ static int queue_get(struct job_core *c, const char *name, struct job_queue **re
 
     if (q == NULL) {
         q = mem_zalloc(sizeof *q);
-        if (q == NULL) {
-            return -ENOMEM;
-        }
         run_set_text(q->name, sizeof q->name, str_of(name));
         list_init(&q->link);
         list_init(&q->rest);
@@ -289,15 +274,12 @@ int job_core_enter(struct job_core *c, const struct run *r, struct job_entry **r
     struct job_queue *q = NULL;
     struct job_entry *e = mem_zalloc(sizeof *e);
 
-    if (e == NULL) {
-        return -ENOMEM;
-    }
     e->packed_cap = (uint32_t)packed_most(r);
     e->packed = mem_alloc(e->packed_cap);
     e->id = r->id;
     /* A batch needs no capacity and no permit of its job, so batches have a queue of their own. */
     const char *name = run_is_batch(r) ? JOB_QUEUE_BATCHES : r->job;
-    int err = e->packed == NULL ? -ENOMEM : queue_get(c, name, &q);
+    int err = queue_get(c, name, &q);
     if (err == 0) {
         err = map_add(&c->entries, ulid_key(&e->id), e);
     }

@@ -235,8 +235,7 @@ struct run *job_core_scratch(struct job_core *c);
 /* Like job_core_scratch(), but filled with the entry's record. */
 struct run *job_core_unpack(struct job_core *c, const struct job_entry *e);
 void job_core_read(const struct job_entry *e, struct run *ret);
-/* Packs r into the entry's buffer as its new record. If memory runs out, r->detail is truncated to
- * fit. */
+/* Packs r into the entry's buffer as its new record. */
 void job_core_pack(struct job_entry *e, const struct run *r);
 /* Returns how many bytes of struct run's texts have no row in run_fields. Packing would lose them,
  * so the result must be 0. */
@@ -245,10 +244,10 @@ size_t job_core_unpacked_bytes(void);
  * record. */
 void job_core_fold(struct job_entry *e, const struct run *r);
 /* Grows the buffer of the entry's packed record for everything that an attempt may add, except
- * `detail`. Returns false if memory runs out. */
-bool job_core_unfold(struct job_entry *e, const struct run *r);
-/* Creates an entry that is counted in its job's queue but is in no list yet. -ENOMEM, -ENOBUFS
- * (max_live), -EEXIST. */
+ * `detail`. */
+void job_core_unfold(struct job_entry *e, const struct run *r);
+/* Creates an entry that is counted in its job's queue but is in no list yet. -ENOBUFS (max_live),
+ * -EEXIST. */
 int job_core_enter(struct job_core *c, const struct run *r, struct job_entry **ret);
 void job_core_forget(struct job_core *c, struct job_entry *e); /* frees the entry */
 struct job_entry *job_core_find(const struct job_core *c, const struct ulid *id);

@@ -64,9 +64,7 @@ static void on_found(struct job_core *c, const struct job_event *ev)
         return;
     }
     struct run *r = job_core_unpack(c, e);
-    if (!job_core_unfold(e, r)) {
-        return; /* out of memory: the run stays queued, and will be executed again */
-    }
+    job_core_unfold(e, r);
     job_core_unwait(c, e);
     run_set_text(r->node, sizeof r->node, str_of(ev->node));
     run_move(r, RUN_PLACED, c->now_us);
@@ -130,10 +128,11 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
         return;
     }
     struct run *r = job_core_unpack(c, e);
+    if (ev->type != JOB_EV_REPLICA_NODES) {
+        job_core_unfold(e, r);
+    }
     if (ev->type == JOB_EV_REPLICA_NODES) {
         run_set_replica_nodes(r, ev->run->replica_nodes, ev->run->replica_nodes_len);
-    } else if (!job_core_unfold(e, r)) { /* grows the record's buffer */
-        return;
     } else if (ev->type == JOB_EV_RECLAIMED) {
         r->epoch = ev->run->epoch;
         r->reclaims = ev->run->reclaims;

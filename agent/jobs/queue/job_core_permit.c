@@ -52,14 +52,14 @@ static struct job_key *key_find(const struct job_core *c, const struct job_entry
 }
 
 /* Finds or creates the job_key for the run's profile_key value. Returns NULL if the job has no
- * per-key limit or memory runs out; the run then requests its permit like a run without such a
- * value. */
+ * per-key limit or there are too many keys; the run then requests its permit like a run without
+ * such a value. */
 static struct job_key *key_get(struct job_core *c, const struct job_entry *e)
 {
     struct job_key *k = key_find(c, e);
 
-    if (k == NULL && e->key != 0 && (e->queue->limits & JOB_LIMITED_BY_KEY) != 0 &&
-        (k = mem_zalloc(sizeof *k)) != NULL) {
+    if (k == NULL && e->key != 0 && (e->queue->limits & JOB_LIMITED_BY_KEY) != 0) {
+        k = mem_zalloc(sizeof *k);
         k->hash = e->key;
         if (map_add(&c->keys, key_of(&k->hash), k) != 0) {
             k = mem_free(k);

@@ -329,10 +329,7 @@ static void place(struct job_core *c, struct job_queue *q)
     struct job_entry *e = CONTAINER_OF(q->wait.root, struct job_entry, wait);
     struct run *r = job_core_unpack(c, e);
 
-    if (!job_core_unfold(e, r)) {
-        job_core_missed(c, e, false); /* no memory for the run's record */
-        return;
-    }
+    job_core_unfold(e, r);
     if (q->pass > c->vtime) {
         c->vtime = q->pass;
     }

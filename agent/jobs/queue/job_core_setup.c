@@ -1,17 +1,13 @@
 /* Creating and freeing the queue, and read-only queries between its steps. */
-#include <errno.h>
 
 #include "agent/jobs/queue/job_core_internal.h"
 #include "common/mem.h"
 
-int job_core_new(const struct job_core_config *cfg, struct job_core **ret)
+struct job_core *job_core_new(const struct job_core_config *cfg)
 {
     struct job_core *c = mem_zalloc(sizeof *c);
 
     INSIST(job_core_unpacked_bytes() == 0);
-    if (c == NULL) {
-        return -ENOMEM;
-    }
     c->cfg = *cfg;
     if (c->cfg.max_live == 0) {
         c->cfg.max_live = 2 * cfg->max_queued + 65536;
@@ -31,8 +27,7 @@ int job_core_new(const struct job_core_config *cfg, struct job_core **ret)
     list_init(&c->returning);
     c->wake_ms = UINT64_MAX;
     c->placing_max = JOB_PLACING_MAX;
-    *ret = c;
-    return 0;
+    return c;
 }
 
 struct job_core *job_core_free(struct job_core *c)

@@ -35,7 +35,10 @@ int job_db_body_get(struct job_db *db, const struct job_body_key *key, struct bo
     int r = -ENOENT;
 
     if (sys_sqlite_row(&u)) {
-        r = ret != NULL ? body_of_bytes(sys_sqlite_column(&u, 0), ret) : 0;
+        if (ret != NULL) {
+            body_of_bytes(sys_sqlite_column(&u, 0), ret);
+        }
+        r = 0;
     }
     const int end = sys_sqlite_end(&u);
     return r == -ENOENT && end != 0 ? end : r;

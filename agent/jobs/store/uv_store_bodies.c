@@ -61,7 +61,10 @@ int job_bodies_peek(struct job_bodies *b, struct job_body_key key, struct body *
     uv_mutex_lock(&b->lock);
     const struct entry *x = map_get(&b->by_key, key_text(&key));
     if (x != NULL) {
-        r = ret != NULL ? body_of_bytes((struct str){ x->bytes, x->len }, ret) : 0;
+        if (ret != NULL) {
+            body_of_bytes((struct str){ x->bytes, x->len }, ret);
+        }
+        r = 0;
     }
     uv_mutex_unlock(&b->lock);
     return r;

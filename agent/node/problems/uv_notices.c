@@ -50,7 +50,7 @@ static struct notice *get_notice(struct node_notices *all, struct str key)
         str_eqs(key, OVERFLOW_KEY) || map_get(&all->by_key, STR(OVERFLOW_KEY)) != NULL;
 
     if (x == NULL && all->len < (size_t)NOTICES_MAX + has_overflow) {
-        x = base_alloc(scope_of(all), sizeof *x, NULL);
+        x = scope_alloc(scope_of(all), sizeof *x, NULL);
         (void)str_copy(x->key, sizeof x->key, key);
         if (map_add(&all->by_key, str_of(x->key), x) != 0) {
             return NULL;
@@ -138,7 +138,7 @@ static void release_notices(void *arg)
 
 struct node_notices *node_notices_read(struct node *n, struct scope *scope)
 {
-    struct node_notices *all = base_alloc(scope, sizeof *all, release_notices);
+    struct node_notices *all = scope_alloc(scope, sizeof *all, release_notices);
     struct table_walk walk = { .type = TABLE_NOTICE };
     struct table_row_view row;
 
@@ -252,7 +252,7 @@ void node_notices_add_list(struct node_notices *all, const char *source, struct 
         }
     }
     if (is_complete) {
-        char *name = base_alloc(scope_of(all), RUN_NODE_CAP, NULL);
+        char *name = scope_alloc(scope_of(all), RUN_NODE_CAP, NULL);
         (void)str_copy(name, RUN_NODE_CAP, str_of(source));
         (void)map_add(&all->complete, str_of(name), name);
     }

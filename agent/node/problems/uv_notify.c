@@ -299,7 +299,7 @@ static bool write_problems_request(void *arg, const struct member *m, struct buf
 static bool keep_report(void *arg, const struct cluster_reply *reply)
 {
     struct notifier *x = arg;
-    struct report *a = base_alloc(x->round, sizeof *a, release_report);
+    struct report *a = scope_alloc(x->round, sizeof *a, release_report);
     struct list *next = x->reports.next;
 
     (void)str_copy(a->member, sizeof a->member, str_of(reply->name));
@@ -345,7 +345,7 @@ static bool report_end_of_minority(struct notifier *x)
         (void)snprintf(sentence, sizeof sentence, "%s is waiting", n->settings.node.name);
         (void)buf_adds(&text, "Ended: ");
         trigger_chat_quote_text(&text, str_of(sentence));
-        x->round = base_scope(&n->scope);
+        x->round = scope_new(&n->scope);
         callbacks_send_chat(n, x->round, &CALLBACKS_DEFAULT, buf_str(&text),
                             on_end_of_minority_reported, x);
     }
@@ -379,7 +379,7 @@ static bool report_minority(struct notifier *x)
                    ". Repair the network, or start those nodes. If they are gone for good, run ");
     (void)snprintf(sentence, sizeof sentence, "agent nodes activate %s", name);
     trigger_chat_quote_text(&text, str_of(sentence));
-    x->round = base_scope(&n->scope);
+    x->round = scope_new(&n->scope);
     callbacks_send_chat(n, x->round, &CALLBACKS_DEFAULT, buf_str(&text), on_minority_reported, x);
     return true;
 }
@@ -413,7 +413,7 @@ static void begin_round(void *arg)
         await_next_round(x);
         return;
     }
-    x->round = base_scope(&x->node->scope);
+    x->round = scope_new(&x->node->scope);
     list_init(&x->reports);
     cluster_ask_nodes(x->node, x->round, &question, x);
 }
@@ -450,7 +450,7 @@ static void on_secret_row(void *arg, const struct table_row_view *row,
 
 static int start(struct node *n, struct err *e)
 {
-    struct notifier *x = base_alloc(&n->scope, sizeof *x, NULL);
+    struct notifier *x = scope_alloc(&n->scope, sizeof *x, NULL);
 
     x->node = n;
     if (callbacks_has_default_receiver(n)) {
@@ -465,7 +465,7 @@ const struct node_part node_notify_part = { .start = start };
 
 static void reset_rows(struct node *n, void (*reset)(struct node_notices *all))
 {
-    struct scope *scope = base_scope(&n->scope);
+    struct scope *scope = scope_new(&n->scope);
 
     reset(node_notices_read(n, scope));
     (void)scope_end(scope);

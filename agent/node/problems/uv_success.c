@@ -43,7 +43,7 @@ static bool job_add(struct node *n, const struct job *job)
         s->created_us = job->created_us;
         return true;
     }
-    s = base_new(sizeof *s, "a job's last success");
+    s = mem_zalloc(sizeof *s);
     list_init(&s->link);
     s->created_us = job->created_us;
     (void)str_copy(s->job, sizeof s->job, str_of(job->name));
@@ -230,7 +230,7 @@ static void page_read(struct node *n)
 
 static int start(struct node *n, struct err *e)
 {
-    n->successes = base_new(sizeof *n->successes, "the last successes of jobs");
+    n->successes = mem_zalloc(sizeof *n->successes);
     map_init(&n->successes->by_job, JOBS_MAX, sys_random_u64(), sys_random_u64());
     list_init(&n->successes->pending);
     return table_watch(n->table, &n->scope, TABLE_FIRED, on_fired_row, n);

@@ -62,9 +62,9 @@ void node_note_token_use(struct node *n, const struct token *t)
         if (uses->len == TOKEN_ENTRIES_MAX) {
             drop_oldest_use(uses);
         }
-        u = base_new(sizeof *u, "a token's last use");
+        u = mem_zalloc(sizeof *u);
         (void)str_copy(u->name, sizeof u->name, str_of(t->name));
-        base_asked(map_add(uses, str_of(u->name), u));
+        INSIST(map_add(uses, str_of(u->name), u) == 0);
     }
     u->expires_us = t->expires_us;
     u->used_us = now_us;
@@ -100,7 +100,7 @@ void node_report_tokens(struct node *n, const struct problem_sink *sink)
 
 static int start_token_uses(struct node *n, struct err *e)
 {
-    n->token_uses = base_new(sizeof *n->token_uses, "the last uses of tokens");
+    n->token_uses = mem_zalloc(sizeof *n->token_uses);
     map_init(&n->token_uses->by_name, TOKEN_ENTRIES_MAX, sys_random_u64(), sys_random_u64());
     return 0;
 }

@@ -77,8 +77,7 @@ static void make_debug_document(struct again *x, struct job *job)
     } else if (run_is_batch(&x->run)) {
         set_error_response(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
     } else if (job_make_debug(job, &debug, &e) != 0) {
-        set_error_response(x, e.code == -ENOMEM ? ANSWER_INTERNAL : ANSWER_INVALID_OPTIONS, "%s",
-                           err_text(&e));
+        set_error_response(x, ANSWER_INVALID_OPTIONS, "%s", err_text(&e));
     }
 }
 
@@ -90,8 +89,8 @@ static void keep_key_sources(struct again *x, struct job *job)
     const bool is_wrapped = job_key_is_payload_wrapped(job);
 
     job->delivery = mem_free(job->delivery);
-    if (is_wrapped && (job->delivery = mem_strdup(JOB_KEY_WRAPPED)) == NULL) {
-        base_out_of_memory("a job document");
+    if (is_wrapped) {
+        job->delivery = mem_strdup(JOB_KEY_WRAPPED);
     }
     if (!str_eqs(str_of(job->profile_key), x->read_key)) {
         x->run.profile[0] = '\0'; /* the value of another key */
@@ -182,9 +181,8 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
         const struct runs_revise_args args = { &x->caller, run, spec, 0, false };
         runs_revise_document(n, scope_of(x), &args, on_document_revised, x);
         return;
-    } else if (runs_may_caller_repeat_run(n, &x->caller, run->job, spec, &x->error) &&
-               (job = job_dup(spec)) == NULL) {
-        base_out_of_memory("a job document");
+    } else if (runs_may_caller_repeat_run(n, &x->caller, run->job, spec, &x->error)) {
+        job = job_dup(spec);
     }
     submit_new_run(x, job);
 }
@@ -202,9 +200,8 @@ static struct json_doc *copy_command_json(const struct json *command)
 
     json_w_init(&w, &text, false);
     json_w_value(&w, command);
-    if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &copy, NULL) != 0) {
-        base_out_of_memory("the command of a debug run");
-    }
+    INSIST(buf_error(&text) == 0);
+    INSIST(json_parse(text.data, text.len, NULL, &copy, NULL) == 0);
     return copy;
 }
 
@@ -212,7 +209,7 @@ void runs_repeat_run(struct node *n, struct ulid id, const struct runs_again_arg
                      answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new_cancellable(n, NULL, arg);
-    struct again *x = base_alloc(scope_of(q), sizeof *x + args->term.n, release_repeat_request);
+    struct again *x = scope_alloc(scope_of(q), sizeof *x + args->term.n, release_repeat_request);
 
     q->id = id;
     q->fn.run = fn;

@@ -55,11 +55,10 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
         job = job_free(job);
     }
     if (rc != 0) {
-        ret->code = rc == -EINVAL   ? base != NULL && !problems->for_worker ? ANSWER_INVALID_OPTIONS
-                                                                            : ANSWER_INVALID_DOCUMENT
-                    : rc == -ENOMEM ? ANSWER_INTERNAL
-                    : rc == -EBUSY  ? ANSWER_CONFLICT
-                                    : ANSWER_BAD_JSON;
+        ret->code = rc == -EINVAL  ? base != NULL && !problems->for_worker ? ANSWER_INVALID_OPTIONS
+                                                                           : ANSWER_INVALID_DOCUMENT
+                    : rc == -EBUSY ? ANSWER_CONFLICT
+                                   : ANSWER_BAD_JSON;
         ret->problems = rc == -EINVAL ? problems : NULL;
         (void)snprintf(ret->detail, sizeof ret->detail, "%s", err_text(&e));
     }

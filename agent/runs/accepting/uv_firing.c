@@ -49,7 +49,7 @@ static void try_ready_firings(void *arg)
             struct runs_firing *f = LIST_ITEM(q->ready.next, struct runs_firing, link);
             move_firing_to_list(f, &q->trying);
             q->trying_len++;
-            f->try_scope = scope_of(base_open(scope_of(f), 1, NULL));
+            f->try_scope = scope_of(scope_open(scope_of(f), 1, NULL));
             f->source->prepare(f);
         }
     }
@@ -276,7 +276,7 @@ void runs_report_overdue_firings(struct node *n, const struct problem_sink *sink
 
 void runs_firings_init(struct node *n)
 {
-    struct runs_firings *all = base_alloc(&n->scope, sizeof *all, NULL);
+    struct runs_firings *all = scope_alloc(&n->scope, sizeof *all, NULL);
 
     for (size_t i = 0; i < RUN_TRIGGER_COUNT; i++) {
         list_init(&all->queues[i].ready);

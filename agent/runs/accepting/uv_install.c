@@ -57,7 +57,7 @@ static bool make_install_job_name(struct request *r, struct str job, char name[R
 
 bool request_parse_install_document(struct request *r, const struct runs_submit_args *s)
 {
-    AUTO_MEM struct job_problems *problems = base_new(sizeof *problems, "a job document");
+    AUTO_MEM struct job_problems *problems = mem_zalloc(sizeof *problems);
     struct answer_error error = { 0 };
     char name[RUN_JOB_CAP];
 
@@ -73,8 +73,6 @@ bool request_parse_install_document(struct request *r, const struct runs_submit_
     }
     job->revision = 1;
     job->files = mem_strdup(NEEDS_FILES_LAYER);
-    if (job->files == NULL || (r->doc = doc_new(job)) == NULL) {
-        base_out_of_memory("a job document");
-    }
+    r->doc = doc_new(job);
     return true;
 }

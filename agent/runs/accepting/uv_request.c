@@ -68,14 +68,12 @@ static void request_end(struct request *r)
 
 struct request *request_new(struct node *n, enum request_op op, answer_run_fn *fn, void *arg)
 {
-    struct request *r = base_open(&n->scope, sizeof *r, request_release);
+    struct request *r = scope_open(&n->scope, sizeof *r, request_release);
 
     *r = (struct request){
         .node = n, .op = op, .token = ++n->runs->requests.next_token, .fn = fn, .arg = arg
     };
-    if (map_add(&n->runs->requests.by_token, make_token_key(&r->token), r) != 0) {
-        base_out_of_memory("the requests");
-    }
+    INSIST(map_add(&n->runs->requests.by_token, make_token_key(&r->token), r) == 0);
     list_init(&r->gossip_wait);
     list_push_back(&n->runs->requests.list, &r->link);
     scope_hook_add(scope_of(r), &r->unlink, request_unlink, r);
@@ -184,7 +182,7 @@ static void send_deferred_error(void *arg)
 
 void request_refuse(struct request *r, const struct answer_error *error)
 {
-    struct refusal *x = base_alloc(scope_of(r), sizeof *x, NULL);
+    struct refusal *x = scope_alloc(scope_of(r), sizeof *x, NULL);
 
     x->request = r;
     x->error = *error;

@@ -27,9 +27,8 @@ bool runs_may_caller_repeat_run(const struct node *n, const struct caller *calle
         return true;
     }
     if (n->table != NULL &&
-        table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(name), &row) &&
-        row_job_parse(row.key, row.value, &now, NULL) == -ENOMEM) {
-        base_out_of_memory("a job document");
+        table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(name), &row)) {
+        (void)row_job_parse(row.key, row.value, &now, NULL);
     }
     bool may = caller_grants_hold(old, now, &what);
     if (may && (now == NULL || !str_eq(get_image_repository(now), get_image_repository(old))) &&

@@ -350,7 +350,9 @@ static void find_image(struct request *r)
     struct image_ref ref;
     int rc = image_ref_parse(str_of(r->run.image), &ref, NULL);
 
-    rc = rc == 0 ? supply_lookup(r->node, scope_of(r), &ref, on_image_resolved, r) : rc;
+    if (rc == 0) {
+        supply_lookup(r->node, scope_of(r), &ref, on_image_resolved, r);
+    }
     if (rc != 0) {
         request_fail_with_store_error(r, rc);
     }
@@ -370,10 +372,7 @@ void request_find_image(struct request *r)
         continue_submit_with_image(r);
         return;
     }
-    int rc = supply_resolve(n, scope_of(r), &ref, on_image_resolved, r);
-    if (rc != 0) {
-        request_fail_with_store_error(r, rc);
-    }
+    supply_resolve(n, scope_of(r), &ref, on_image_resolved, r);
 }
 
 /* Adds the submit's call-back, which gives the run a document of its own. Returns false after it
@@ -631,9 +630,7 @@ static void inherit_labels(struct request *r, struct str labels)
         return;
     }
     struct job *job = job_dup(r->doc->job);
-    if (job == NULL || job_inherit_labels(job, labels, &dropped) != 0) {
-        base_out_of_memory("a job document");
-    }
+    job_inherit_labels(job, labels, &dropped);
     if (dropped != 0 && base_may_warn(r->node)) {
         log_warn("a run of '%s' has no room for %zu labels of the step before it: the limits are "
                  "%d labels and %zu bytes",

@@ -18,7 +18,7 @@ static struct str copy_text_to_block(char **at, struct str s)
 struct runs_submit_args *runs_submit_keep(struct scope *scope,
                                           const struct runs_submit_args *submit)
 {
-    struct runs_submit_args *s = base_alloc(scope, sizeof *s, NULL);
+    struct runs_submit_args *s = scope_alloc(scope, sizeof *s, NULL);
     struct str *const texts[] = { &s->job,
                                   &s->document,
                                   &s->spool_name,
@@ -49,7 +49,7 @@ struct runs_submit_args *runs_submit_keep(struct scope *scope,
         bytes += s->headers[i].name.n + s->headers[i].value.n + 2;
     }
     struct http1_header *headers =
-        base_alloc(scope, s->headers_len * sizeof *headers + bytes, NULL);
+        scope_alloc(scope, s->headers_len * sizeof *headers + bytes, NULL);
     char *at = (char *)(headers + s->headers_len);
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
         *texts[i] = copy_text_to_block(&at, *texts[i]);
@@ -63,7 +63,7 @@ struct runs_submit_args *runs_submit_keep(struct scope *scope,
     }
     s->headers = headers;
     if (s->cause.end != NULL) {
-        s->cause.end = memcpy(base_alloc(scope, sizeof *s->cause.end, NULL), s->cause.end,
+        s->cause.end = memcpy(scope_alloc(scope, sizeof *s->cause.end, NULL), s->cause.end,
                               sizeof *s->cause.end);
     }
     return s;

@@ -94,7 +94,7 @@ void request_read_profile_key(struct request *r, request_payload_fn *next)
         next(r, 0, "");
         return;
     }
-    struct key_job *job = r->key_reading = base_alloc(scope_of(r), sizeof *job, release_key_job);
+    struct key_job *job = r->key_reading = scope_alloc(scope_of(r), sizeof *job, release_key_job);
     job->next = next;
     job->doc = doc_ref(r->doc);
     job->bytes = r->run.payload_bytes;
@@ -222,7 +222,7 @@ void request_store_payload(struct request *r, request_payload_fn *next)
         next(r, 0, "");
         return;
     }
-    r->keeping = base_alloc(scope_of(r), sizeof *r->keeping, payload_release);
+    r->keeping = scope_alloc(scope_of(r), sizeof *r->keeping, payload_release);
     r->keeping->next = next;
     r->keeping->checksum = r->run.payload_checksum;
     r->keeping->spool = r->node->dirs.spool;

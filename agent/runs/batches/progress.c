@@ -1,20 +1,15 @@
 #include "agent/runs/batches/progress.h"
 
-#include <errno.h>
 #include <string.h>
 
 #include "common/insist.h"
 #include "common/mem.h"
 
-int progress_init(struct progress *p, uint32_t len, const struct batch_rules *rules)
+void progress_init(struct progress *p, uint32_t len, const struct batch_rules *rules)
 {
     *p = (struct progress){ .rules = *rules, .len = len, .states = mem_alloc(len) };
-    if (p->states == NULL) {
-        return -ENOMEM;
-    }
     memset(p->states, PROGRESS_MISSING, len);
     p->counts[PROGRESS_MISSING] = len;
-    return 0;
 }
 
 void progress_release(struct progress *p)

@@ -21,8 +21,8 @@ struct progress {
     bool stopped;  /* no further run may begin */
 };
 
-/* Sets up *p for a batch of `len` runs, none of which exists yet. Returns 0 or -ENOMEM. */
-int progress_init(struct progress *p, uint32_t len, const struct batch_rules *rules);
+/* Sets up *p for a batch of `len` runs, none of which exists yet. */
+void progress_init(struct progress *p, uint32_t len, const struct batch_rules *rules);
 void progress_release(struct progress *p);
 void progress_set_run_state(struct progress *p, uint32_t index, uint8_t state);
 /* Returns how many more runs may begin now. */

@@ -248,7 +248,7 @@ static void on_all_runs_ended(struct runs_batch *b)
         finish_batch(b);
         return;
     }
-    struct then_firing *f = base_open(scope_of(b), sizeof *f, NULL);
+    struct then_firing *f = scope_open(scope_of(b), sizeof *f, NULL);
     f->batch = b;
     f->firing =
         (struct runs_firing){ .node = b->node, .job = b->rules.then, .trigger = b->run.job };
@@ -260,7 +260,7 @@ static void on_all_runs_ended(struct runs_batch *b)
 static void start_reading_batch_file(struct runs_batch *b, uint32_t wanted, void (*work)(void *p),
                                      void (*done)(void *arg))
 {
-    struct reading *r = base_alloc(scope_of(b), sizeof *r, free_line_reader);
+    struct reading *r = scope_alloc(scope_of(b), sizeof *r, free_line_reader);
 
     r->dirs = b->node->dirs;
     r->id = b->run.id;
@@ -341,10 +341,8 @@ static int parse_line(struct reading *r, struct str line)
         sys_pread_full(r->lines.fd, &last, 1, file->offset + file->bytes - 1) != 1) {
         return err_say(&r->why, -EIO, "the batch's input file is incomplete");
     }
-    if (small != 0 && (content == NULL || sys_pread_full(r->lines.fd, content, small,
-                                                         file->offset) != (ssize_t)small)) {
-        return err_set(&r->why, content == NULL ? -ENOMEM : -EIO,
-                       "cannot read the batch's input file");
+    if (small != 0 && sys_pread_full(r->lines.fd, content, small, file->offset) != (ssize_t)small) {
+        return err_set(&r->why, -EIO, "cannot read the batch's input file");
     }
     const int rc =
         batch_run(line, r->doc->job, &r->settings, &r->jobs[r->len], &r->differs[r->len], &r->why);
@@ -397,13 +395,10 @@ static void on_lines_read(void *arg)
     struct reading *r = b->reading;
     char detail[ERR_TEXT_MAX];
 
-    b->v = r->len != 0 ? base_new(r->len * sizeof *b->v, "the lines of a batch") : NULL;
+    b->v = r->len != 0 ? mem_zalloc(r->len * sizeof *b->v) : NULL;
     for (b->len = 0; b->len < r->len; b->len++) {
         b->v[b->len] = (struct runs_line){ doc_new(r->jobs[b->len]), doc_ref(b->doc),
                                            r->differs[b->len], r->files[b->len] };
-        if (b->v[b->len].doc == NULL) {
-            base_out_of_memory("the lines of a batch");
-        }
     }
     r->len = 0;
     b->first = b->rules.count != 0 ? 0 : r->wanted;
@@ -466,7 +461,7 @@ static void on_run_submitted(void *arg, const struct answer_error *error, const 
         b->anew = a.index < b->anew ? b->anew : a.index + 1;
     } else if (error != NULL) {
         if (error->code == ANSWER_UNREADABLE && b->refusal == NULL) {
-            b->refusal = base_new(ERR_TEXT_MAX, "a batch");
+            b->refusal = mem_zalloc(ERR_TEXT_MAX);
             (void)snprintf(b->refusal, ERR_TEXT_MAX, "item %u: %.400s", a.index + 1, error->detail);
         }
         progress_set_run_state(&b->progress, a.index, a.otherwise);
@@ -484,7 +479,7 @@ static void detach_submit_callback(void *arg)
 
 static void submit_batch_run(struct runs_batch *b, uint32_t index, const struct runs_line *line)
 {
-    struct asked *a = base_alloc(scope_of(b), sizeof *a, NULL);
+    struct asked *a = scope_alloc(scope_of(b), sizeof *a, NULL);
 
     *a = (struct asked){ .batch = b, .index = index, .otherwise = b->progress.states[index] };
     progress_set_run_state(&b->progress, index, RUN_QUEUED);
@@ -680,10 +675,11 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
 {
     struct runs_batch *b = arg;
 
-    if (status != 0 || progress_init(&b->progress, b->run.batch_len, &b->rules) != 0) {
+    if (status != 0) {
         b->asked = false; /* try again at the next tick */
         return;
     }
+    progress_init(&b->progress, b->run.batch_len, &b->rules);
     for (size_t i = 0; i < len; i++) {
         bool failed = (BIT(v[i].state) & RUN_STATES_ENDED) != 0 && v[i].state != RUN_SUCCEEDED;
         b->tried = failed && v[i].attempt > b->tried ? v[i].attempt : b->tried;
@@ -743,12 +739,8 @@ static void on_document_read(void *arg, int status, const struct run *run, const
         report_batch_end(b, RUN_REASON_SANDBOX, "the job's document is not in the store any more");
         return;
     }
-    struct job *copy = job_dup(spec);
     doc_unref(b->doc);
-    b->doc = copy != NULL ? doc_new(copy) : NULL;
-    if (b->doc == NULL) {
-        base_out_of_memory("a job document");
-    }
+    b->doc = doc_new(job_dup(spec));
     start_reading_batch_file(b, 0, read_batch_rules, on_rules_read);
 }
 
@@ -796,7 +788,7 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
 {
     /* The batch may still be tracked for an earlier attempt that was cancelled before it began. */
     runs_stop_tracking_batch(n, run->id);
-    struct runs_batch *b = base_open(&n->scope, sizeof *b, free_batch_state);
+    struct runs_batch *b = scope_open(&n->scope, sizeof *b, free_batch_state);
 
     b->node = n;
     b->run = *run;
@@ -807,10 +799,8 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
     if (n->runs->batches.watch == NULL) {
         n->runs->batches.watch = watch_run(n, NULL, on_run_changed, n);
     }
-    if (n->runs->batches.watch == NULL ||
-        map_add(n->runs->batches.by_id, ulid_key(&b->run.id), b) != 0) {
-        base_out_of_memory("the watch of batches");
-    }
+    INSIST(n->runs->batches.watch != NULL);
+    INSIST(map_add(n->runs->batches.by_id, ulid_key(&b->run.id), b) == 0);
     return b;
 }
 
@@ -968,7 +958,7 @@ static void free_batch_map(void *p)
 void runs_batches_init(struct node *n)
 {
     /* The queue limits the number of batches, and no client chooses their ids. */
-    n->runs->batches.by_id = base_alloc(&n->scope, sizeof(struct map), free_batch_map);
+    n->runs->batches.by_id = scope_alloc(&n->scope, sizeof(struct map), free_batch_map);
     map_init(n->runs->batches.by_id, SIZE_MAX, 0, 0);
     list_init(&n->runs->batches.list);
 }

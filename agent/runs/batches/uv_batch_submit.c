@@ -341,17 +341,18 @@ static void on_job_read(void *arg, int status, const struct job *job, bool creat
     struct batch_submit *b = arg;
     struct taking *t = b->taking;
     struct answer_error e = { 0 };
-    struct job_problems *problems = base_new(sizeof *problems, "a batch");
+    struct job_problems *problems = mem_zalloc(sizeof *problems);
     struct str options = b->submit->document;
 
     t->is_caller = status == 0 && !base_caller_could_apply(b->query->node, &b->submit->caller, job);
+    if (status == 0) {
+        t->job = job_dup(job);
+    }
     if (status == -ENOENT && fitness_awaits_first_data(b->query->node)) {
         e.code = ANSWER_STARTING;
         (void)snprintf(e.detail, sizeof e.detail, "this node is joining, and has no jobs yet");
     } else if (status != 0) {
         e = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
-    } else if ((t->job = job_dup(job)) == NULL) {
-        base_out_of_memory("a batch");
     } else if (t->is_caller && options.n != 0 && job_callers_check(t->job, options, &t->why) != 0) {
         e.code = ANSWER_FORBIDDEN;
         (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&t->why));
@@ -384,8 +385,8 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
                        struct str rules, answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
-    struct batch_submit *b = base_alloc(scope_of(q), sizeof *b, NULL);
-    struct taking *t = base_alloc(scope_of(q), sizeof *t, free_parser_state);
+    struct batch_submit *b = scope_alloc(scope_of(q), sizeof *b, NULL);
+    struct taking *t = scope_alloc(scope_of(q), sizeof *t, free_parser_state);
     struct answer_error e = { 0 };
 
     q->fn.run = fn;

@@ -177,11 +177,6 @@ static void cancel_own_runs(struct cancelling *x)
 
     job_core_counts(queue, &counts);
     x->ids = scope_alloc(scope_of(x), (counts.live + 1) * sizeof x->ids[0], NULL);
-    if (x->ids == NULL) {
-        runs_end_hold(x->hold);
-        query_refuse(x->query, ANSWER_QUEUE_FULL, "out of memory");
-        return;
-    }
     x->len = job_core_ids(queue, x->job, x->ids);
     qsort(x->ids, x->len, sizeof x->ids[0], compare_by_age);
     scope_defer_post(scope_of(x), &x->go, cancel_next_runs, x);
@@ -284,7 +279,7 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, bool is_f
                      RUNS_REQUESTS_MAX);
         return;
     }
-    struct cancelling *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct cancelling *x = scope_alloc(scope_of(q), sizeof *x, NULL);
     x->query = q;
     x->only_queued = only_queued;
     run_set_text(x->job, sizeof x->job, job);

@@ -50,7 +50,7 @@ static bool cancel_waiting_runs(struct node *n, const char *job, size_t *budget)
     bool is_done = true;
 
     job_core_counts(queue, &counts);
-    AUTO_MEM struct ulid *ids = base_new((counts.live + 1) * sizeof *ids, "the runs of a job");
+    AUTO_MEM struct ulid *ids = mem_zalloc((counts.live + 1) * sizeof *ids);
     const size_t len = job_core_ids(queue, job, ids);
     for (size_t i = 0; i < len; i++) {
         struct job_event ev = { .type = JOB_EV_CANCEL, .id = ids[i], .result = &why };
@@ -82,9 +82,7 @@ static void list_decision_keys(const struct node *n, int64_t before_ms, struct b
             (void)buf_addf(keys, "%.*s\n", STR_ARG(row.key));
         }
     }
-    if (buf_error(keys) != 0) {
-        base_out_of_memory("the deleted jobs");
-    }
+    INSIST(buf_error(keys) == 0);
 }
 
 /* Cancels up to CANCELS_PER_TICK waiting runs of deleted jobs. Returns false if some are left. */
@@ -182,7 +180,7 @@ void runs_deleted_jobs_tick(struct node *n)
 
 int runs_deleted_jobs_start(struct node *n)
 {
-    struct runs_deleted_jobs *d = base_alloc(&n->scope, sizeof *d, NULL);
+    struct runs_deleted_jobs *d = scope_alloc(&n->scope, sizeof *d, NULL);
 
     n->runs->deleted_jobs = d;
     d->is_search_due = true;

@@ -38,7 +38,7 @@ struct runs_hold *runs_hold_job(struct node *n, const char *job)
         scope_timer_stop(&h->lapse);
         return h;
     }
-    h = base_open(&n->scope, sizeof *h, NULL);
+    h = scope_open(&n->scope, sizeof *h, NULL);
     h->node = n;
     (void)str_copy(h->job, sizeof h->job, str_of(job));
     scope_hook_add(scope_of(h), &h->unlink, unlink_hold, h);
@@ -118,7 +118,7 @@ void runs_hold_job_at_members(struct node *n, struct scope *scope, const char *j
     static const struct cluster_question question = { "/v1/peer/hold", ANSWER_MS,
                                                       .write_request = write_hold_request,
                                                       .on_done = on_members_asked };
-    struct asking *x = base_open(scope, sizeof *x, NULL);
+    struct asking *x = scope_open(scope, sizeof *x, NULL);
 
     *x = (struct asking){ .fn = fn, .arg = arg };
     (void)str_copy(x->job, sizeof x->job, str_of(job));

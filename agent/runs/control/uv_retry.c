@@ -94,9 +94,7 @@ static void on_document_revised(void *arg, const struct answer_error *error, str
         begin_retry(r);
         return;
     }
-    if ((r->doc = doc_new(job)) == NULL) {
-        base_out_of_memory("a job document");
-    }
+    r->doc = doc_new(job);
     if (!r->follows_batch && job_key_is_enforced(job) &&
         strcmp(r->read_key, job->profile_key) != 0) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL,
@@ -293,7 +291,7 @@ static void ask_for_later_record(void *arg, int status, const struct run *run,
         begin_retry(r);
         return;
     }
-    struct record_check *x = base_alloc(scope_of(r), sizeof *x, NULL);
+    struct record_check *x = scope_alloc(scope_of(r), sizeof *x, NULL);
     *x = (struct record_check){ r, *run };
     runs_find_winning_record(r->node, scope_of(r), run, on_winning_record_found, x);
 }
@@ -386,7 +384,7 @@ static void reopen_batch(struct request *r, const struct run *run)
         request_succeed(r, run);
         return;
     }
-    struct reopening *x = base_alloc(scope_of(r), sizeof *x, NULL);
+    struct reopening *x = scope_alloc(scope_of(r), sizeof *x, NULL);
 
     r->run = *run;
     x->request = r;

@@ -40,23 +40,11 @@ static void release_revision_request(void *p)
     job_free(x->old);
 }
 
-static struct job *copy_job(const struct job *job)
-{
-    struct job *copy = job_dup(job);
-
-    if (copy == NULL) {
-        base_out_of_memory("a job document");
-    }
-    return copy;
-}
-
 /* Returns `base` with the options applied, or NULL with the reason in x->error. */
 static struct job *apply_options(struct revising *x, const struct job *base,
                                  const struct buf *options)
 {
-    if (buf_error(options) != 0) {
-        base_out_of_memory("the options of a run");
-    }
+    INSIST(buf_error(options) == 0);
     return runs_job_parse(x->node, buf_str(options), JOB_OVERRIDE, STR(""), base, &x->problems,
                           &x->error);
 }
@@ -88,7 +76,7 @@ static bool may_caller_keep_overrides(struct revising *x, const struct job *old_
 static struct job *build_revised_document(struct revising *x, const struct job *job)
 {
     AUTO_BUF struct buf options = BUF_INIT(JOB_TEXT_MAX);
-    struct job *old_base = x->lacks_old ? copy_job(x->old) : apply_trigger_options(x, x->old);
+    struct job *old_base = x->lacks_old ? job_dup(x->old) : apply_trigger_options(x, x->old);
     struct job *base = old_base != NULL ? apply_trigger_options(x, job) : NULL;
     struct job *revised = NULL;
 
@@ -96,8 +84,8 @@ static struct job *build_revised_document(struct revising *x, const struct job *
         job_options_between(old_base, x->document, true, &options);
         revised = apply_options(x, base, &options);
     }
-    if (revised != NULL && job_options_copy_rest(x->old, x->document, revised) != 0) {
-        base_out_of_memory("a job document");
+    if (revised != NULL) {
+        INSIST(job_options_copy_rest(x->old, x->document, revised) == 0);
     }
     job_free(base);
     job_free(old_base);
@@ -135,7 +123,7 @@ static int derive_old_revision(struct revising *x, const struct job *job)
         return -ENOENT;
     }
     x->lacks_old = true;
-    x->old = copy_job(x->document);
+    x->old = job_dup(x->document);
     return job_remove_given(x->old, &x->run);
 }
 
@@ -171,7 +159,7 @@ static void on_old_revision_read(void *arg, int status, const struct job *job, b
         refuse_revision(x, status, "cannot be read");
         return;
     }
-    x->old = status == 0 && is_revision_of_run(x, job) ? copy_job(job) : NULL;
+    x->old = status == 0 && is_revision_of_run(x, job) ? job_dup(job) : NULL;
     base_asked(job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision,
                                  on_new_revision_read, x));
 }
@@ -179,14 +167,14 @@ static void on_old_revision_read(void *arg, int status, const struct job *job, b
 void runs_revise_document(struct node *n, struct scope *scope, const struct runs_revise_args *a,
                           runs_revised_fn *fn, void *arg)
 {
-    struct revising *x = base_open(scope, sizeof *x, release_revision_request);
+    struct revising *x = scope_open(scope, sizeof *x, release_revision_request);
 
     x->node = n;
     x->caller = *a->caller;
     x->run = *a->run;
     x->revision = a->revision;
     x->is_replaced = a->is_replaced;
-    x->document = copy_job(a->document);
+    x->document = job_dup(a->document);
     x->fn = fn;
     x->arg = arg;
     if (x->run.job[0] == '\0') {

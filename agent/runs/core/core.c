@@ -13,28 +13,17 @@
 /* A run that found no capacity here is tried again within this time. */
 enum { WANTED_MS = 2 * JOB_NO_ROOM_MS };
 
-int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret)
+struct runs_core *runs_core_new(const struct runs_core_config *cfg)
 {
     struct runs_core *c = mem_zalloc(sizeof *c);
 
-    if (c == NULL) {
-        return -ENOMEM;
-    }
-    int rc = runs_core_peers_init(c);
-    if (rc == 0) {
-        rc = job_core_new(&cfg->jobs, &c->jobs);
-    }
-    if (rc != 0) {
-        runs_core_free_peers(c);
-        mem_free(c);
-        return rc;
-    }
+    runs_core_peers_init(c);
+    c->jobs = job_core_new(&cfg->jobs);
     c->capacity = cfg->capacity;
     rng_init(&c->rng, cfg->jobs.seed ^ 0x726f757465);
     c->settle_ms = cfg->settle_ms;
     c->scale_horizon_ms = cfg->scale_horizon_ms;
-    *ret = c;
-    return 0;
+    return c;
 }
 
 struct runs_core *runs_core_free(struct runs_core *c)

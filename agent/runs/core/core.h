@@ -159,8 +159,8 @@ struct runs_effects {
     bool claim_lost; /* a run's claim on capacity was dropped because there were too many claims */
 };
 
-int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret); /* -ENOMEM */
-struct runs_core *runs_core_free(struct runs_core *c);                         /* returns NULL */
+struct runs_core *runs_core_new(const struct runs_core_config *cfg);
+struct runs_core *runs_core_free(struct runs_core *c); /* returns NULL */
 /* Handles one event. *fx is valid until the next step. */
 void runs_core_handle_event(struct runs_core *c, const struct runs_event *ev,
                             struct runs_effects *fx);

@@ -88,9 +88,6 @@ static struct runs_capacity_claim *claim_add(struct runs_core *c, struct ulid ru
         fx->capacity_freed = remove_claim(c, c->claims[c->claims_len - 1]) || fx->capacity_freed;
     }
     struct runs_capacity_claim *claim = mem_zalloc(sizeof *claim);
-    if (claim == NULL) {
-        return NULL;
-    }
     claim->capacity.id = run;
     claim->capacity.since_us = since_us;
     claim->capacity.lease_ms = RUNS_CLAIM_LEASE_MS;

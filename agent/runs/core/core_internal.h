@@ -126,7 +126,7 @@ void runs_core_record_chosen_node(struct runs_core *c, const struct run *run,
 void runs_core_record_peer_measurements(struct runs_core *c, const struct run *run,
                                         const struct runs_core_peer *peer,
                                         const struct job_result *result);
-int runs_core_peers_init(struct runs_core *c); /* -ENOMEM */
+void runs_core_peers_init(struct runs_core *c);
 struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str name);
 /* Handles RUNS_EV_PEER. Returns true if the peer may have more free capacity than before. */
 bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p);

@@ -1,5 +1,4 @@
 /* The core's view of the other nodes. */
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -76,19 +75,13 @@ void runs_core_free_peers(struct runs_core *c)
     mem_free(c->verdicts);
 }
 
-static int grow_peer_arrays(struct runs_core *c)
+static void grow_peer_arrays(struct runs_core *c)
 {
     size_t cap = c->peers_cap == 0 ? PEERS_FIRST : 2 * c->peers_cap;
     struct runs_core_peer **peers = mem_calloc(cap, sizeof(struct runs_core_peer *));
     struct route_candidate *candidates = mem_calloc(cap + 1, sizeof(*candidates));
     struct route_verdict *verdicts = mem_calloc(cap + 1, sizeof(*verdicts));
 
-    if (peers == NULL || candidates == NULL || verdicts == NULL) {
-        mem_free(peers);
-        mem_free(candidates);
-        mem_free(verdicts);
-        return -ENOMEM;
-    }
     if (c->peers_len != 0) {
         memcpy(peers, c->peers, c->peers_len * sizeof(struct runs_core_peer *));
     }
@@ -99,24 +92,22 @@ static int grow_peer_arrays(struct runs_core *c)
     c->candidates = candidates;
     c->verdicts = verdicts;
     c->peers_cap = cap;
-    return 0;
 }
 
-int runs_core_peers_init(struct runs_core *c)
+void runs_core_peers_init(struct runs_core *c)
 {
-    return grow_peer_arrays(c);
+    grow_peer_arrays(c);
 }
 
 static struct runs_core_peer *peer_add(struct runs_core *c, struct str name, size_t at)
 {
-    if (c->peers_len == RUNS_PEERS_MAX ||
-        (c->peers_len == c->peers_cap && grow_peer_arrays(c) != 0)) {
+    if (c->peers_len == RUNS_PEERS_MAX) {
         return NULL;
+    }
+    if (c->peers_len == c->peers_cap) {
+        grow_peer_arrays(c);
     }
     struct runs_core_peer *p = mem_zalloc(sizeof(*p));
-    if (p == NULL) {
-        return NULL;
-    }
     run_set_text(p->name, sizeof(p->name), name);
     p->p.name = p->name;
     p->p.workers = &p->workers;
@@ -140,11 +131,6 @@ static void copy_peer_facts(struct runs_core_peer *to, const struct runs_peer *f
     }
     struct route_fact *facts = mem_calloc(n + 1, sizeof(*facts));
     char *text = mem_alloc(bytes);
-    if (facts == NULL || text == NULL) {
-        mem_free(facts);
-        mem_free(text);
-        return;
-    }
     size_t at = 0;
     for (size_t i = 0; i < n; i++) {
         const struct route_fact *f = &from->facts[i];
@@ -182,9 +168,6 @@ static void copy_peer_images(struct runs_core_peer *to, const struct runs_peer *
     size_t n = from->images_len < RUNS_PEER_IMAGES_MAX ? from->images_len : RUNS_PEER_IMAGES_MAX;
     uint64_t *images = mem_calloc(n + 1, sizeof(*images));
 
-    if (images == NULL) {
-        return;
-    }
     if (n != 0) {
         memcpy(images, from->images, n * sizeof(*images));
         qsort(images, n, sizeof(*images), compare_hashes);

@@ -87,10 +87,8 @@ void runs_core_record_placement(struct runs_core *c, const struct run *run,
     };
     struct runs_placement *x = mem_alloc(sizeof *x);
 
-    if (x != NULL) { /* without the entry, only the estimates are off until the next load row */
-        *x = placed;
-        *list = x;
-    }
+    *x = placed;
+    *list = x;
     if (candidate != 0) {
         reserve_capacity(&c->peers[candidate - 1]->p, &placed);
         reserve_capacity(&c->peers[candidate - 1]->answered, &placed);

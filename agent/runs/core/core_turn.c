@@ -122,7 +122,7 @@ void runs_core_predict_wait(struct runs_core *c, const struct run *run,
 
     job_core_counts(c->jobs, &counts);
     AUTO_MEM uint64_t *ends = mem_calloc(counts.active + 1, sizeof *ends);
-    if (ends == NULL || req->turn.alone_us == 0) {
+    if (req->turn.alone_us == 0) {
         return;
     }
     const size_t active = list_ends(c, run, req, len, ends, counts.active);

@@ -46,7 +46,7 @@ int quota_parse(struct str text, struct quota *ret, struct err *e)
     int rc = json_parse(text.p, text.n, &small, &doc, e);
 
     if (rc != 0) {
-        return rc == -ENOMEM ? rc : -EINVAL;
+        return -EINVAL;
     }
     if (json_root(doc)->type != JSON_OBJECT || json_root(doc)->count == 0) {
         return err_say(e, -EINVAL,

@@ -21,7 +21,7 @@ struct quota {
 };
 
 /* Parses {"runs": 10, "queued": 1000, "memory": "8GiB", "disk": "100GiB"}; at least one field is
- * required. Returns 0, -EINVAL (e names the field) or -ENOMEM. */
+ * required. Returns 0 or -EINVAL (e names the field). */
 int quota_parse(struct str text, struct quota *ret, struct err *e);
 /* Writes the fields "runs", "queued", "memory_bytes" and "disk_bytes"; null where there is no
  * limit. */

@@ -208,7 +208,7 @@ static struct wait *find_or_add_wait(struct node *n, struct ulid parent, struct 
         }
         end_wait(idle);
     }
-    struct wait *w = base_open(&n->scope, sizeof *w, NULL);
+    struct wait *w = scope_open(&n->scope, sizeof *w, NULL);
     w->node = n;
     w->first_ms = loop_now_ms(n->loop);
     w->edge.parent = (struct party){ .id = parent, .batch = parent };
@@ -229,7 +229,7 @@ void runs_note_waiting_parent(struct node *n, struct scope *request,
     if (w == NULL) {
         return;
     }
-    struct request_link *r = base_alloc(request, sizeof *r, NULL);
+    struct request_link *r = scope_alloc(request, sizeof *r, NULL);
     list_push_back(&w->requests, &r->link);
     scope_hook_add(request, &r->unlink, unlink_request, r);
     w->last_ms = loop_now_ms(n->loop);
@@ -313,7 +313,7 @@ static void read_edges(struct node *n)
             continue;
         }
         if (d->edges == NULL) {
-            d->edges = base_alloc(&n->scope, EDGES_MAX * sizeof *d->edges, NULL);
+            d->edges = scope_alloc(&n->scope, EDGES_MAX * sizeof *d->edges, NULL);
         }
         struct edge *e = &d->edges[d->len];
         if (parse_edge(row.value, e)) {
@@ -478,6 +478,6 @@ void runs_deadlocks_tick(struct node *n)
 
 void runs_deadlocks_init(struct node *n)
 {
-    n->runs->deadlocks = base_alloc(&n->scope, sizeof *n->runs->deadlocks, NULL);
+    n->runs->deadlocks = scope_alloc(&n->scope, sizeof *n->runs->deadlocks, NULL);
     list_init(&n->runs->deadlocks->waits);
 }

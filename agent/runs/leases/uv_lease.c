@@ -58,9 +58,8 @@ void runs_lease_record_start(struct node *n, const struct run *run)
     struct lease_use use;
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0) {
-        runs_lease_abort_if_no_memory(
-            (is_here ? lease_record_executor_start : lease_record_attempt_start)(
-                runs_refresh_lease_clock(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
+        (is_here ? lease_record_executor_start : lease_record_attempt_start)(
+            runs_refresh_lease_clock(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0);
     }
 }
 
@@ -70,8 +69,7 @@ void runs_lease_prepare_attempt_restart(struct node *n, const struct run *run)
     struct lease_use use;
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0) {
-        runs_lease_abort_if_no_memory(
-            lease_move_start_to_own_ticket(runs_get_lease_core(n), use.id));
+        lease_move_start_to_own_ticket(runs_get_lease_core(n), use.id);
     }
 }
 
@@ -81,8 +79,7 @@ void runs_lease_hold_permit(struct node *n, const struct run *run, bool started)
     struct lease_use use;
 
     (void)runs_lease_describe_usage(n, run, &job, &use);
-    runs_lease_abort_if_no_memory(
-        lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
+    lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use);
     if (started) {
         runs_lease_record_start(n, run);
     }
@@ -95,8 +92,8 @@ void runs_lease_mark_possibly_running(struct node *n, const struct run *run, con
     struct lease_use use;
 
     if (runs_lease_describe_usage(n, run, &job, &use) != 0 && job.exclusive) {
-        runs_lease_abort_if_no_memory(lease_mark_possibly_running(
-            runs_get_lease_core(n), &use, cluster_hash_node_name(str_of(where)), silent_ms));
+        lease_mark_possibly_running(runs_get_lease_core(n), &use,
+                                    cluster_hash_node_name(str_of(where)), silent_ms);
     }
 }
 
@@ -104,8 +101,7 @@ static void record_past_attempt_start(struct node *n, const struct lease_use *us
 {
     const int64_t ago_ms = (sys_wall_us() - at_us) / 1000;
 
-    runs_lease_abort_if_no_memory(lease_record_attempt_start(runs_refresh_lease_clock(n), use,
-                                                             ago_ms > 0 ? (uint64_t)ago_ms : 0));
+    lease_record_attempt_start(runs_refresh_lease_clock(n), use, ago_ms > 0 ? (uint64_t)ago_ms : 0);
 }
 
 void runs_count_adopted_run_in_rate_limits(struct node *n, const struct run *replica, bool is_lost)
@@ -187,8 +183,7 @@ void runs_lease_apply_permit_effect(struct node *n, const struct job_effect *fx)
         if ((runs_lease_describe_usage(n, fx->run, &job, &use) & JOB_LIMITED_BY_QUOTA) != 0) {
             n->runs->leases->observe = true; /* the memory of attempts here may have grown */
         }
-        runs_lease_abort_if_no_memory(lease_request_permit(runs_get_lease_core(n), &use, fx->rank,
-                                                           fx->yields ? LEASE_YIELDS : 0));
+        lease_request_permit(runs_get_lease_core(n), &use, fx->rank, fx->yields ? LEASE_YIELDS : 0);
         return;
     case JOB_PERMIT_HOLD:
     case JOB_PERMIT_STARTED:
@@ -221,11 +216,10 @@ static void record_local_attempts(struct runs_leases *x)
             continue;
         }
         use.amount.memory_bytes += here.grown_bytes;
-        runs_lease_abort_if_no_memory(lease_record_local_attempt(x->core, &use, here.running));
+        lease_record_local_attempt(x->core, &use, here.running);
         /* Mark it as started long ago: the attempt may have started before its job had limits. */
         if (here.running) {
-            runs_lease_abort_if_no_memory(
-                lease_record_attempt_start(x->core, &use, LEASE_LONG_AGO_MS));
+            lease_record_attempt_start(x->core, &use, LEASE_LONG_AGO_MS);
         }
     }
     lease_end_local_attempt_list(x->core);
@@ -287,7 +281,7 @@ static void send_report(struct runs_leases *x, uint32_t to, const struct buf *re
     const struct member *m = member_find_live_by_id(n, to);
 
     if (m != NULL) {
-        struct call *c = base_open(&n->scope, sizeof *c, NULL);
+        struct call *c = scope_open(&n->scope, sizeof *c, NULL);
         *c = (struct call){ n, to };
         peer_post(n, scope_of(c), m->name, "/v1/peer/lease", report, ANSWER_MS, on_report_response,
                   c);
@@ -421,7 +415,7 @@ static void adopt_starts_of_departed_members(struct runs_leases *x)
     for (const void *pos = NULL; lease_iterate_departed_member_starts(x->core, &pos, &start);) {
         const struct lease_use use = { .id = start.id, .job = &job, .key = start.key };
         if (runs_get_job_limits(x->node, start.job, NULL, &job) != 0) {
-            runs_lease_abort_if_no_memory(lease_overwrite_start_time(x->core, &use, start.ago_ms));
+            lease_overwrite_start_time(x->core, &use, start.ago_ms);
         }
     }
 }
@@ -460,7 +454,6 @@ static void update_lease_members(struct runs_leases *x)
         }
     }
     const int lost = lease_set_members(runs_get_lease_core(n), v, len);
-    runs_lease_abort_if_no_memory(lost < 0 ? lost : 0);
     uint64_t goodbyes = 0;
     for (size_t i = 0; i < len; i++) {
         goodbyes += v[i].said_goodbye ? v[i].id : 0;
@@ -513,7 +506,7 @@ void runs_lease_tick(struct node *n)
 
 void runs_lease_init(struct node *n)
 {
-    struct runs_leases *x = base_new(sizeof *x, "the permits");
+    struct runs_leases *x = mem_zalloc(sizeof *x);
     const struct lease_config cfg = { .self = n->id32,
                                       .lease_ms = n->settings.cluster.lease_ms,
                                       .boot = sys_random_u64(),
@@ -523,7 +516,7 @@ void runs_lease_init(struct node *n)
     n->runs->leases = x;
     x->node = n;
     list_init(&x->firings);
-    runs_lease_abort_if_no_memory(lease_new(&cfg, &x->core));
+    x->core = lease_new(&cfg);
 }
 
 void runs_lease_free(struct node *n)

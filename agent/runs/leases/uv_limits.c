@@ -121,8 +121,7 @@ static void on_start_times_read(void *arg, int status, const struct job_start *v
         const uint64_t ago_ms = now_us > v[i].at_us ? (uint64_t)(now_us - v[i].at_us) / 1000 : 0;
         if (member_find_live_by_id(n, v[i].owner) == NULL &&
             runs_get_job_limits(n, v[i].job, NULL, &job) != 0) {
-            runs_lease_abort_if_no_memory(
-                lease_record_attempt_start(runs_refresh_lease_clock(n), &use, ago_ms));
+            lease_record_attempt_start(runs_refresh_lease_clock(n), &use, ago_ms);
         }
     }
     all->reading = false;
@@ -158,7 +157,7 @@ static void read_next_start_times(void *arg)
         }
     }
     all->reading = true;
-    base_asked(buf_error(&names));
+    INSIST(buf_error(&names) == 0);
     base_asked(job_store_starts(n->store, &n->scope, buf_str(&names),
                                 sys_wall_us() - (int64_t)period_ms * 1000, on_start_times_read,
                                 all));
@@ -236,7 +235,7 @@ static void on_quota_changed(struct node *n, const char *prefix)
             (void)buf_add(&names, job, strlen(job) + 1);
         }
     }
-    base_asked(buf_error(&names));
+    INSIST(buf_error(&names) == 0);
     for (struct str rest = buf_str(&names), name; str_split(&rest, '\0', &name);) {
         if (str_starts(name, prefix)) {
             notify_limits_changed(n, name.p);
@@ -249,12 +248,12 @@ static struct limited *find_or_add_job(struct node *n, struct str name)
     struct limited *x = find_limited_job(n, name);
 
     if (x == NULL) {
-        x = base_new(sizeof *x, "a job's limits");
+        x = mem_zalloc(sizeof *x);
         (void)str_copy(x->name, sizeof x->name, name);
         buf_init(&x->schedules, 0);
         list_init(&x->unread);
         list_init(&x->deleted);
-        base_asked(map_add(&n->runs->limits->jobs, str_of(x->name), x));
+        INSIST(map_add(&n->runs->limits->jobs, str_of(x->name), x) == 0);
     }
     return x;
 }
@@ -300,7 +299,7 @@ static void list_schedules_with_overlap_rule(const struct job *job, struct buf *
             (void)buf_addc(out, '\0');
         }
     }
-    base_asked(buf_error(out));
+    INSIST(buf_error(out) == 0);
 }
 
 /* Takes a job's limits from its row. Returns true if they have changed and may have to count runs
@@ -386,7 +385,7 @@ void runs_limits_tick(struct node *n)
 
 int runs_limits_start(struct node *n)
 {
-    struct runs_limits *all = base_new(sizeof *all, "the limits");
+    struct runs_limits *all = mem_zalloc(sizeof *all);
     struct table_walk walk = { .type = TABLE_JOB };
     struct table_row_view row;
 

@@ -113,12 +113,6 @@ bool runs_is_rate_limit_coordinator(const struct node *n, const struct run *run)
 /* May the process exit? True once the coordinators have this node's last reports, or after a
  * timeout. */
 bool runs_lease_may_process_exit(struct node *n);
-static inline void runs_lease_abort_if_no_memory(int rc)
-{
-    if (rc != 0) {
-        base_out_of_memory("a permit");
-    }
-}
 
 /* -- uv_deadlock.c -- */
 #define RUNS_HELD_BY_PARENTS "held by runs that wait for the runs they started"

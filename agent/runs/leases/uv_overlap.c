@@ -56,7 +56,7 @@ static void on_verdict_timeout(void *arg)
 void runs_overlap_request_permit(struct node *n, struct scope *scope, const char *job,
                                  const char *schedule, bool replace, runs_overlap_fn *fn, void *arg)
 {
-    struct firing *f = base_alloc(scope, sizeof *f, NULL);
+    struct firing *f = scope_alloc(scope, sizeof *f, NULL);
     struct lease_job spec;
     const struct lease_use use =
         make_permit_request(n, runs_new_id(n, sys_wall_us()), job, schedule, &spec);
@@ -65,8 +65,7 @@ void runs_overlap_request_permit(struct node *n, struct scope *scope, const char
     list_push_back(&n->runs->leases->firings, &f->link);
     scope_hook_add(scope, &f->leave, release_firing_permit, f);
     scope_timer_start(scope, &f->timer, ANSWER_MS, 0, on_verdict_timeout, f);
-    runs_lease_abort_if_no_memory(
-        lease_request_permit(runs_get_lease_core(n), &use, 0, replace ? LEASE_REPLACES : 0));
+    lease_request_permit(runs_get_lease_core(n), &use, 0, replace ? LEASE_REPLACES : 0);
 }
 
 void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
@@ -75,8 +74,7 @@ void runs_overlap_hold_permit(struct node *n, struct ulid run, const char *job,
     struct lease_job spec;
     const struct lease_use use = make_permit_request(n, run, job, schedule, &spec);
 
-    runs_lease_abort_if_no_memory(
-        lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
+    lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use);
 }
 
 static struct lease_use describe_turn(const struct node *n, struct ulid root, const char *job,
@@ -95,8 +93,7 @@ void runs_overlap_hold_turn(struct node *n, struct ulid root, const char *job, c
     struct lease_job spec;
     const struct lease_use use = describe_turn(n, root, job, schedule, &spec);
 
-    runs_lease_abort_if_no_memory(
-        lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use));
+    lease_hold_permit_for_active_attempt(runs_get_lease_core(n), &use);
 }
 
 void runs_overlap_request_turn(struct node *n, struct ulid root, const char *job,
@@ -105,7 +102,7 @@ void runs_overlap_request_turn(struct node *n, struct ulid root, const char *job
     struct lease_job spec;
     const struct lease_use use = describe_turn(n, root, job, schedule, &spec);
 
-    runs_lease_abort_if_no_memory(lease_request_permit(runs_get_lease_core(n), &use, 0, 0));
+    lease_request_permit(runs_get_lease_core(n), &use, 0, 0);
 }
 
 bool runs_overlap_is_turn_granted(struct node *n, struct ulid root, const char *job)

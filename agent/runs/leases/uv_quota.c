@@ -175,12 +175,10 @@ static void apply_quota_row(struct node *n, const struct table_row_view *row)
     }
     if (x == NULL) {
         struct list *next = all->list.next;
-        x = base_new(sizeof *x, "a quota");
+        x = mem_zalloc(sizeof *x);
         x->node = n;
         (void)str_copy(x->prefix, sizeof x->prefix, row->key);
-        if (map_add(&all->by_prefix, str_of(x->prefix), x) != 0) {
-            base_out_of_memory("a quota");
-        }
+        INSIST(map_add(&all->by_prefix, str_of(x->prefix), x) == 0);
         while (next != &all->list &&
                strcmp(LIST_ITEM(next, struct runs_quota, link)->prefix, x->prefix) < 0) {
             next = next->next;
@@ -367,7 +365,7 @@ void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, v
 
 int runs_quota_start(struct node *n, void (*changed)(struct node *n, const char *prefix))
 {
-    struct runs_quotas *all = base_new(sizeof *all, "the quotas");
+    struct runs_quotas *all = mem_zalloc(sizeof *all);
     struct table_walk walk = { .type = TABLE_QUOTA };
     struct table_row_view row;
 

@@ -43,7 +43,7 @@ void runs_add_replaced_attempt(struct node *n, const struct run *run, const char
                         1);
         forget_replaced_attempt(LIST_ITEM(n->runs->replaced.list.next, struct replaced, link));
     }
-    struct replaced *x = base_open(&n->scope, sizeof *x, NULL);
+    struct replaced *x = scope_open(&n->scope, sizeof *x, NULL);
     *x =
         (struct replaced){ .node = n,
                            .about = { .id = run->id, .epoch = run->epoch, .attempt = run->attempt },
@@ -73,8 +73,8 @@ void runs_count_replaced_attempts_in_limits(struct node *n, const struct lease_j
             .schedule = x->schedule,
         };
         if (ago_ms < n->settings.cluster.lease_ms && strcmp(x->job, job->name) == 0) {
-            runs_lease_abort_if_no_memory(lease_mark_possibly_running(
-                runs_get_lease_core(n), &use, cluster_hash_node_name(str_of(x->where)), ago_ms));
+            lease_mark_possibly_running(runs_get_lease_core(n), &use,
+                                        cluster_hash_node_name(str_of(x->where)), ago_ms);
         }
     }
 }

@@ -10,7 +10,7 @@
 static bool do_saved_capabilities_fit(const struct node *n, const struct route_request *request,
                                       const char *name)
 {
-    AUTO_MEM struct row_capability *offer = base_new(sizeof *offer, "a node's capabilities");
+    AUTO_MEM struct row_capability *offer = mem_zalloc(sizeof *offer);
     struct table_row_view row;
 
     /* The roster saves only those of full members. */

@@ -29,7 +29,7 @@ void runs_send_capacity_claims(struct node *n)
 
     while (runs_core_next_claim_to_send(n->runs->core, next.peer, &claim)) {
         AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-        struct asked *x = base_open(&n->scope, sizeof *x, NULL);
+        struct asked *x = scope_open(&n->scope, sizeof *x, NULL);
         next.run = claim.id;
         *x = next;
         peer_write_capacity_claim(&body, &claim);

@@ -31,7 +31,7 @@ static void write_metric_sample(struct buf *out, enum figure f, const char *requ
 
 void runs_write_demand_metrics(struct node *n, struct buf *out)
 {
-    AUTO_MEM struct job_demand *d = base_new(sizeof *d, "the demand");
+    AUTO_MEM struct job_demand *d = mem_zalloc(sizeof *d);
 
     job_core_demand(get_run_queue(n), d);
     runs_add_placement_demand(n, d);

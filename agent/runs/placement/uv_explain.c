@@ -75,10 +75,10 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
     request.policy = (enum route_policy)n->settings.routing.policy;
     route_write_brief_decision(&w, &request, fx->candidates, fx->candidates_len, fx->verdicts,
                                &fx->decision);
-    char *text = buf_error(&out) == 0 ? mem_strdup(buf_cstr(&out)) : NULL; /* without spare bytes */
-    if (text == NULL) {
+    if (buf_error(&out) != 0) {
         return;
     }
+    char *text = mem_strdup(buf_cstr(&out)); /* without spare bytes */
     n->runs->decisions->next = (n->runs->decisions->next + 1) % DECISIONS_MAX;
     mem_free(p->text);
     *p = (struct decision){ .id = ev->job.id,
@@ -278,7 +278,7 @@ static void preview_job_placement(struct query *q, const struct job *job)
 {
     struct node *n = q->node;
     struct ulid id = { { 0 } };
-    struct run *run = base_new(sizeof *run, "an explanation");
+    struct run *run = mem_zalloc(sizeof *run);
 
     job_make_run(job, id, sys_wall_us(), run);
     find_image_digest(n, run);
@@ -313,7 +313,7 @@ bool runs_can_place_job(struct node *n, const struct job *job, char *why)
     struct route_request request;
     struct route_verdict verdict;
     struct ulid id = { { 0 } };
-    struct run *run = base_new(sizeof *run, "a look at a job");
+    struct run *run = mem_zalloc(sizeof *run);
 
     job_make_run(job, id, sys_wall_us(), run);
     learn_size(n, run);
@@ -334,7 +334,7 @@ bool runs_can_place_job(struct node *n, const struct job *job, char *why)
 
 void runs_decisions_init(struct node *n)
 {
-    n->runs->decisions = base_new(sizeof *n->runs->decisions, "the decisions");
+    n->runs->decisions = mem_zalloc(sizeof *n->runs->decisions);
 }
 
 void runs_decisions_free(struct node *n)

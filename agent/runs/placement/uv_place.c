@@ -223,7 +223,7 @@ static void prestart_worker(struct node *n, const char *node, const struct run *
         return;
     }
     struct run without_payload = *run;
-    struct prestart *x = base_open(&n->scope, sizeof *x, NULL);
+    struct prestart *x = scope_open(&n->scope, sizeof *x, NULL);
     without_payload.payload_bytes = 0;
     x->node = n;
     (void)str_copy(x->peer, sizeof x->peer, str_of(node));
@@ -386,10 +386,11 @@ static void on_document_read(void *arg, int status, const struct run *run, const
 
     end_document_read(p);
     if (status == 0 && (spec != NULL || p->doc != NULL)) {
-        struct job *copy = p->doc == NULL ? job_dup(spec) : NULL;
-        p->doc = copy != NULL ? doc_new(copy) : p->doc;
-        if (p->doc == NULL || (payload.n != 0 && body_of_bytes(payload, &p->payload) != 0)) {
-            base_out_of_memory("a job document");
+        if (p->doc == NULL) {
+            p->doc = doc_new(job_dup(spec));
+        }
+        if (payload.n != 0) {
+            body_of_bytes(payload, &p->payload);
         }
         try_placement(p);
     } else if (status == 0 || status == -ENOENT) {
@@ -418,7 +419,7 @@ void runs_place_run(struct node *n, const struct run *run)
         runs_start_batch(n, run);
         return;
     }
-    struct runs_placing *p = base_open(&n->scope, sizeof *p, free_placement);
+    struct runs_placing *p = scope_open(&n->scope, sizeof *p, free_placement);
 
     p->node = n;
     p->run = *run;

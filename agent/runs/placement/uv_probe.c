@@ -26,9 +26,6 @@ static void prestart_worker_for_probe(struct node *n, struct str body)
         return;
     }
     struct doc *doc = doc_new(TAKE(o.job));
-    if (doc == NULL) {
-        base_out_of_memory("a job document");
-    }
     executor_start_worker_ahead(n, &o.run, doc);
     doc_unref(doc);
     peer_free_run_offer(&o);

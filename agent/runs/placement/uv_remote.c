@@ -45,7 +45,7 @@ static void unlink_remote_attempt(void *arg)
 static struct runs_remote *create_remote_attempt(struct node *n, const struct run *run,
                                                  const char *peer)
 {
-    struct runs_remote *r = base_open(&n->scope, sizeof(*r), NULL);
+    struct runs_remote *r = scope_open(&n->scope, sizeof(*r), NULL);
 
     *r = (struct runs_remote){
         .node = n,
@@ -59,9 +59,7 @@ static struct runs_remote *create_remote_attempt(struct node *n, const struct ru
     (void)str_copy(r->peer, sizeof(r->peer), str_of(peer));
     list_push_back(&n->runs->remotes.list, &r->link);
     scope_hook_add(scope_of(r), &r->unlink, unlink_remote_attempt, r);
-    if (map_add(&n->runs->remotes.by_run, ulid_key(&r->id), r) != 0) {
-        base_out_of_memory("a run on a peer");
-    }
+    INSIST(map_add(&n->runs->remotes.by_run, ulid_key(&r->id), r) == 0);
     return r;
 }
 
@@ -131,7 +129,7 @@ static void send_cancel(struct node *n, const char *peer, struct ulid id, uint32
                         uint32_t attempt)
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
-    struct recall *c = base_open(&n->scope, sizeof(*c), NULL);
+    struct recall *c = scope_open(&n->scope, sizeof(*c), NULL);
 
     c->node = n;
     c->about = (struct peer_about){ .id = id, .epoch = epoch, .attempt = attempt };
@@ -341,7 +339,7 @@ static void on_untracked_run_read(void *arg, int status, const struct run *run, 
  * attempt over, the executor must keep the attempt until that successor asks for it. */
 static void answer_untracked_attempt_report(struct query *q, struct str from, const struct run *run)
 {
-    struct unmatched_report *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct unmatched_report *x = scope_alloc(scope_of(q), sizeof *x, NULL);
     struct run now;
 
     /* This node has lost the placement in a crash, and could not restore it. It counts the start
@@ -549,7 +547,7 @@ static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
     if (!job_core_run(get_run_queue(n), id, &now)) {
         executor_say(q, PEER_SAYS_KEPT); /* the run has already ended durably */
     } else if (run_is_ended(&now)) {
-        struct end_wait *w = base_alloc(scope_of(q), sizeof *w, NULL);
+        struct end_wait *w = scope_alloc(scope_of(q), sizeof *w, NULL);
         q->id = id;
         w->query = q;
         list_push_back(&n->runs->remotes.end_waits, &w->link);
@@ -626,7 +624,7 @@ void runs_serve_end_report(struct node *n, struct query *q, struct str from, str
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    struct end_job *job = base_alloc(scope_of(q), sizeof(*job), free_end_report);
+    struct end_job *job = scope_alloc(scope_of(q), sizeof(*job), free_end_report);
     job->report = report;
     const struct run *run = &job->report.run;
     struct runs_remote *r = run_is_ended(run) ? find_reported_attempt(n, from, run) : NULL;
@@ -649,7 +647,7 @@ void runs_serve_end_report(struct node *n, struct query *q, struct str from, str
         return;
     }
     r->ending = true;
-    struct end_write *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    struct end_write *x = scope_alloc(scope_of(q), sizeof(*x), NULL);
     *x = (struct end_write){ .query = q, .job = job };
     memcpy(x->peer, r->peer, sizeof(x->peer));
     job->dirs = n->dirs;
@@ -739,7 +737,7 @@ static void on_attempt_states_response(void *arg, const struct peer_call_end *en
     size_t len = 0;
 
     (void)scope_end(scope_of(arg));
-    if (v == NULL || end->rc != 0 ||
+    if (end->rc != 0 ||
         peer_parse_attempt_list(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) != 0) {
         len = 0; /* the next check asks again */
     }
@@ -770,9 +768,6 @@ static void query_unreported_attempts(struct node *n, const char *peer)
     uint64_t now = loop_now_ms(n->loop);
     size_t len = 0;
 
-    if (v == NULL) {
-        base_out_of_memory("a look at a peer");
-    }
     LIST_EACH (pos, &n->runs->remotes.list) {
         struct runs_remote *r = LIST_ITEM(pos, struct runs_remote, link);
         if (len < PEER_MSG_CHECK_MAX && r->state == REMOTE_TAKEN && !r->ending &&
@@ -782,7 +777,7 @@ static void query_unreported_attempts(struct node *n, const char *peer)
         }
     }
     if (len != 0) {
-        struct check *c = base_open(&n->scope, sizeof(*c), NULL);
+        struct check *c = scope_open(&n->scope, sizeof(*c), NULL);
         c->node = n;
         (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
         peer_write_attempt_list(&body, v, len);

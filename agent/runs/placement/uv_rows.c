@@ -62,7 +62,7 @@ static void on_load_row_changed(struct node *n, const struct table_row_view *row
 
 static void on_capability_row_changed(struct node *n, const struct table_row_view *row)
 {
-    struct row_capability *c = base_new(sizeof(*c), "a member's capabilities");
+    struct row_capability *c = mem_zalloc(sizeof(*c));
     struct runs_event ev;
 
     if (prepare_peer_event(n, row->owner, &ev) && row_capability_parse(row->value, c, NULL) == 0) {

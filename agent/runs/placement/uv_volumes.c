@@ -78,16 +78,15 @@ static void add_copies(struct search *s, const char *node, const struct route_fa
         if ((s->request == NULL || find_mount(s->request->needs, volume) != 0) &&
             str_copy(copy.volume, sizeof copy.volume, volume) == 0 &&
             str_copy(copy.id, sizeof copy.id, id) == 0 &&
-            str_copy(copy.node, sizeof copy.node, str_of(node)) == 0 &&
-            buf_add(&s->copies, &copy, sizeof copy) != 0) {
-            base_out_of_memory("the nodes' volumes");
+            str_copy(copy.node, sizeof copy.node, str_of(node)) == 0) {
+            INSIST(buf_add(&s->copies, &copy, sizeof copy) == 0);
         }
     }
 }
 
 static void add_saved_copies(const struct node *n, struct search *s, const char *node)
 {
-    AUTO_MEM struct row_capability *saved = base_new(sizeof *saved, "a node's capabilities");
+    AUTO_MEM struct row_capability *saved = mem_zalloc(sizeof *saved);
 
     if (row_capability_parse(roster_get_capabilities(n, node), saved, NULL) == 0) {
         add_copies(s, node, saved->facts, saved->facts_len);

@@ -53,7 +53,7 @@ static int compare_machines(const void *a, const void *b)
 static struct runs_census *list_machines(struct node *n)
 {
     const size_t most = runs_core_count_peers(n->runs->core) + 1;
-    struct runs_census *census = base_new(sizeof *census + most * sizeof census->v[0], "a census");
+    struct runs_census *census = mem_zalloc(sizeof *census + most * sizeof census->v[0]);
     const struct route_candidate self = capacity_candidate(executor_capacity(n));
     struct runs_peer peer;
 
@@ -132,7 +132,7 @@ static bool read_machine(const struct node *n, const char *name, struct row_capa
 static void remember_machine(struct node *n, const struct runs_machine *machines, size_t len)
 {
     const struct runs_pool *pool = runs_pools_find(n, str_of(machines->pool));
-    AUTO_MEM struct row_capability *live = base_new(sizeof *live, "a node's capabilities");
+    AUTO_MEM struct row_capability *live = mem_zalloc(sizeof *live);
     AUTO_BUF struct buf value = BUF_INIT(RUNS_POOL_ROW_BYTES);
     bool is_alike = false;
 
@@ -183,7 +183,7 @@ static bool has_machine_stopped(const struct node *n, uint32_t id)
 static void settle_orders(struct node *n, const struct runs_pool *pool,
                           const struct runs_census *census)
 {
-    AUTO_MEM struct runs_orders *orders = base_new(sizeof *orders, "a pool's orders");
+    AUTO_MEM struct runs_orders *orders = mem_zalloc(sizeof *orders);
     const uint64_t now_ms = runs_pools_get_wall_ms();
     const uint64_t timeout_ms = n->settings.cluster.order_timeout_ms;
 
@@ -217,7 +217,7 @@ void runs_note_working_machine(struct node *n, const struct runs_census *census,
         const struct runs_pool *pool =
             str_eqs(name, m->name) ? runs_pools_find(n, str_of(m->pool)) : NULL;
         if (pool != NULL && pool->orders.trials_len != 0) {
-            AUTO_MEM struct runs_orders *orders = base_new(sizeof *orders, "a pool's orders");
+            AUTO_MEM struct runs_orders *orders = mem_zalloc(sizeof *orders);
             *orders = pool->orders;
             if (runs_orders_pass_trial(orders, m->id)) {
                 runs_pools_write_orders(n, pool->name, orders, NULL);

@@ -55,7 +55,7 @@ int runs_parse_pool_maximum(struct str document, unsigned *ret, struct err *e)
     const int rc = json_parse(document.p, document.n, NULL, &doc, e);
 
     if (rc != 0) {
-        return rc == -ENOMEM ? rc : -EINVAL;
+        return -EINVAL;
     }
     if (!json_uint(json_get(json_root(doc), "maximum"), RUNS_POOL_MACHINES_MAX, &maximum)) {
         return err_say(e, -EINVAL, "maximum: must be a whole number from 0 to %d",
@@ -103,7 +103,7 @@ static void read_row(const struct node *n, struct runs_pool *pool, enum runs_poo
         (void)runs_parse_pool_maximum(text, &pool->maximum, NULL);
     } else if (row == RUNS_POOL_MACHINE) {
         forget_machine(pool);
-        pool->machine = base_new(sizeof *pool->machine, "a pool");
+        pool->machine = mem_zalloc(sizeof *pool->machine);
         if (row_capability_parse(text, pool->machine, NULL) != 0) {
             forget_machine(pool);
         }
@@ -125,7 +125,7 @@ static void add_pool(struct node *n, const char *name)
         return;
     }
     memmove(&all->v[i + 1], &all->v[i], (all->len++ - i) * sizeof(struct runs_pool *));
-    all->v[i] = base_new(sizeof *all->v[i], "a pool");
+    all->v[i] = mem_zalloc(sizeof *all->v[i]);
     (void)str_copy(all->v[i]->name, sizeof all->v[i]->name, str_of(name));
     for (enum runs_pool_row row = 0; row < RUNS_POOL_ROWS; row++) {
         read_row(n, all->v[i], row);
@@ -189,7 +189,7 @@ static bool is_saved_machine(struct str key)
 
 static void count_saved_machine(struct node *n, struct str text)
 {
-    AUTO_MEM struct row_capability *saved = base_new(sizeof *saved, "a node's capabilities");
+    AUTO_MEM struct row_capability *saved = mem_zalloc(sizeof *saved);
 
     if (row_capability_parse(text, saved, NULL) == 0 &&
         saved->size.memory_bytes > n->pools->largest_bytes) {

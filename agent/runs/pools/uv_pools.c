@@ -79,7 +79,7 @@ static struct runs_pool_request *open_request(struct node *n, const char *pool, 
                                               void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct runs_pool_request *r = base_alloc(scope_of(q), sizeof *r, NULL);
+    struct runs_pool_request *r = scope_alloc(scope_of(q), sizeof *r, NULL);
 
     r->query = q;
     r->until_ms = loop_now_ms(n->loop) + FITNESS_CATCH_UP_MS;
@@ -111,7 +111,7 @@ void runs_list_pools(struct node *n, answer_text_fn *fn, void *arg)
 static struct runs_orders *copy_orders(struct query *q, const char *name)
 {
     const struct runs_pool *pool = runs_pools_find(q->node, str_of(name));
-    struct runs_orders *orders = base_alloc(scope_of(q), sizeof *orders, NULL);
+    struct runs_orders *orders = scope_alloc(scope_of(q), sizeof *orders, NULL);
 
     if (pool != NULL) {
         *orders = pool->orders;
@@ -304,7 +304,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
 
 static int start_pools(struct node *n, struct err *e)
 {
-    n->pools = base_new(sizeof *n->pools, "the pools");
+    n->pools = mem_zalloc(sizeof *n->pools);
     list_init(&n->pools->requests);
     const int rc = runs_pools_load_rows(n);
     return rc != 0 ? rc

@@ -38,7 +38,7 @@ void runs_fail_order(struct node *n, const char *pool, uint64_t order, answer_te
                      void *arg);
 void runs_clear_orders(struct node *n, const char *pool, answer_text_fn *fn, void *arg);
 
-/* Reads {"maximum": N}, which is both the API's document and the row. -EINVAL, -ENOMEM. */
+/* Reads {"maximum": N}, which is both the API's document and the row. -EINVAL. */
 int runs_parse_pool_maximum(struct str document, unsigned *ret, struct err *e);
 /* Any node serves this request. */
 void runs_set_pool_maximum(struct node *n, const char *pool, struct str document,

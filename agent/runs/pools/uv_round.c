@@ -84,8 +84,8 @@ static struct route_amount read_amount(const struct json *kind)
 static struct route_scale_work *read_kind(struct runs_round *r, const struct json *kind)
 {
     const size_t len = r->scaling.pools_len + r->machines_len;
-    struct route_scale_work *work = base_alloc(scope_of(r), sizeof *work, NULL);
-    uint64_t *times_us = base_alloc(scope_of(r), (len + 1) * sizeof *times_us, NULL);
+    struct route_scale_work *work = scope_alloc(scope_of(r), sizeof *work, NULL);
+    uint64_t *times_us = scope_alloc(scope_of(r), (len + 1) * sizeof *times_us, NULL);
 
     *work = (struct route_scale_work){ .runs = get_number(json_get(kind, "runs")),
                                        .each = read_amount(kind),
@@ -102,11 +102,7 @@ static void list_running(struct runs_round *r, struct route_running running)
 {
     if (r->running_len == r->running_cap) {
         r->running_cap = 2 * r->running_cap + 16;
-        struct route_running *more = mem_realloc(r->running, r->running_cap * sizeof *more);
-        if (more == NULL) {
-            base_out_of_memory("running work");
-        }
-        r->running = more;
+        r->running = mem_realloc(r->running, r->running_cap * sizeof *r->running);
     }
     r->running[r->running_len++] = running;
 }
@@ -143,9 +139,6 @@ static void add_work(struct runs_round *r, const struct json *kind)
         return;
     }
     struct runs_work *more = mem_realloc(r->work, (r->scaling.work_len + 1) * sizeof *more);
-    if (more == NULL) {
-        base_out_of_memory("waiting work");
-    }
     r->work = more;
     struct runs_work *work = &more[r->scaling.work_len++];
     const struct route_scale_work *scale = read_kind(r, kind);
@@ -286,7 +279,7 @@ static void store_decision(struct runs_round *r, size_t index, const bool *is_su
 {
     struct runs_pool_outcome *outcome = &r->scaling.pools[index];
     const struct runs_pool *pool = runs_pools_find(r->node, str_of(outcome->name));
-    AUTO_MEM struct runs_pool_decision *d = base_new(sizeof *d, "a decision");
+    AUTO_MEM struct runs_pool_decision *d = mem_zalloc(sizeof *d);
     const bool is_partial = r->partial.len != 0;
 
     if (pool == NULL) {
@@ -339,11 +332,12 @@ static void decide(struct runs_round *r)
     struct runs_scaling *s = &r->scaling;
     struct route_scale_pool pools[ROUTE_SCALE_POOLS_MAX];
     struct route_scale_verdict verdicts[ROUTE_SCALE_POOLS_MAX] = { 0 };
-    struct route_scale_work *work = base_alloc(scope_of(r), (s->work_len + 1) * sizeof *work, NULL);
+    struct route_scale_work *work =
+        scope_alloc(scope_of(r), (s->work_len + 1) * sizeof *work, NULL);
     const struct route_scale_result result = {
         .pools = verdicts,
-        .is_surplus = base_alloc(scope_of(r), (r->machines_len + 1) * sizeof(bool), NULL),
-        .fits_nowhere = base_alloc(scope_of(r), (s->work_len + 1) * sizeof(bool), NULL),
+        .is_surplus = scope_alloc(scope_of(r), (r->machines_len + 1) * sizeof(bool), NULL),
+        .fits_nowhere = scope_alloc(scope_of(r), (s->work_len + 1) * sizeof(bool), NULL),
     };
 
     for (size_t i = 0; i < s->pools_len; i++) {
@@ -377,10 +371,8 @@ static void decide(struct runs_round *r)
                                                 .running = r->running,
                                                 .running_len =
                                                     r->partial.len == 0 ? r->running_len : 0 };
-    if (route_replacer_step(&r->node->pools->replacer, &running, pools, r->machines) != 0 ||
-        route_scale_decide(&args, &result) != 0) {
-        base_out_of_memory("a decision about pools");
-    }
+    route_replacer_step(&r->node->pools->replacer, &running, pools, r->machines);
+    route_scale_decide(&args, &result);
     if (!is_search_for_machines_over(r)) {
         note_unreported_owner(r, r->node->settings.node.name);
     }
@@ -474,7 +466,7 @@ static void describe_machines(struct runs_round *r)
     for (size_t i = 0; i < all->len; i++) {
         memcpy(r->scaling.pools[i].name, all->v[i]->name, sizeof all->v[i]->name);
     }
-    r->machines = base_alloc(scope_of(r), (r->census->len + 1) * sizeof *r->machines, NULL);
+    r->machines = scope_alloc(scope_of(r), (r->census->len + 1) * sizeof *r->machines, NULL);
     for (size_t i = 0; i < r->census->len; i++) {
         const struct runs_machine *m = &r->census->v[i];
         size_t pool = 0;
@@ -525,7 +517,7 @@ void runs_start_round(struct node *n)
     if (n->pools->round != NULL) {
         return;
     }
-    struct runs_round *r = base_open(&n->scope, sizeof *r, free_round);
+    struct runs_round *r = scope_open(&n->scope, sizeof *r, free_round);
     n->pools->round = r;
     r->node = n;
     r->pending = 2;

@@ -334,7 +334,7 @@ static void count_active_kind(struct report *r, const struct run *run, size_t ma
         return;
     }
     if (r->on[k] == NULL) {
-        r->on[k] = base_alloc(scope_of(r), r->len * sizeof *r->on[k], NULL);
+        r->on[k] = scope_alloc(scope_of(r), r->len * sizeof *r->on[k], NULL);
     }
     if (r->kinds.v[k].runs == 0) {
         r->kinds.v[k].sample = run->id;
@@ -365,7 +365,7 @@ static void count_active_run(struct report *r, const struct run *run)
 
 static void gather_active_runs(struct report *r)
 {
-    AUTO_MEM struct run *run = base_new(sizeof *run, "a report");
+    AUTO_MEM struct run *run = mem_zalloc(sizeof *run);
     struct node *n = r->query->node;
     struct executor_attempt here;
     const void *pos = NULL;
@@ -472,7 +472,7 @@ static void read_documents(struct report *r)
 
 static void gather_kinds(struct node *n, struct report *r)
 {
-    AUTO_MEM struct job_demand *demand = base_new(sizeof *demand, "the demand");
+    AUTO_MEM struct job_demand *demand = mem_zalloc(sizeof *demand);
 
     demand->kinds = &r->kinds;
     job_core_demand(get_run_queue(n), demand);
@@ -480,7 +480,7 @@ static void gather_kinds(struct node *n, struct report *r)
     runs_add_batch_resource_demand(n, demand);
     describe_candidates(r);
     gather_active_runs(r);
-    r->samples = base_alloc(scope_of(r), (r->kinds.len + 1) * sizeof *r->samples, NULL);
+    r->samples = scope_alloc(scope_of(r), (r->kinds.len + 1) * sizeof *r->samples, NULL);
     for (size_t i = 0; i < r->kinds.len; i++) {
         if (!job_core_run(get_run_queue(n), r->kinds.v[i].sample, &r->samples[i])) {
             r->kinds.v[i].runs = 0; /* it was cancelled during its placement */
@@ -511,7 +511,7 @@ static size_t count_items(const struct json *root, const char *key)
 
 void runs_serve_work_report(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct report *r = base_alloc(scope_of(q), sizeof *r, free_report);
+    struct report *r = scope_alloc(scope_of(q), sizeof *r, free_report);
 
     if (fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
         query_refuse(q, ANSWER_STARTING, "this node is catching up");
@@ -524,8 +524,8 @@ void runs_serve_work_report(struct node *n, struct query *q, struct str from, st
     }
     r->query = q;
     r->len = r->pools_len + count_items(json_root(r->request), "machines");
-    r->candidates = base_alloc(scope_of(q), (r->len + 1) * sizeof *r->candidates, NULL);
-    r->active = base_alloc(scope_of(q), (r->len + 1) * sizeof *r->active, NULL);
+    r->candidates = scope_alloc(scope_of(q), (r->len + 1) * sizeof *r->candidates, NULL);
+    r->active = scope_alloc(scope_of(q), (r->len + 1) * sizeof *r->active, NULL);
     gather_kinds(n, r);
     read_documents(r);
 }

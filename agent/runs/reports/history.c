@@ -130,9 +130,6 @@ int history_create_summary(int64_t first, int64_t last, uint32_t step, struct hi
         return -E2BIG;
     }
     struct history_sum *s = mem_zalloc(sizeof *s + buckets * step * sizeof s->quarters[0]);
-    if (s == NULL) {
-        return -ENOMEM;
-    }
     s->first = first - first % step;
     s->len = buckets * step;
     s->step = step;
@@ -154,7 +151,7 @@ bool history_is_day_in_summary_range(const struct history_sum *s, int64_t day)
            day * HISTORY_QUARTERS < s->first + (int64_t)s->len;
 }
 
-int history_add_day_to_summary(struct history_sum *s, int64_t day, const struct history_day *d)
+void history_add_day_to_summary(struct history_sum *s, int64_t day, const struct history_day *d)
 {
     size_t k = 0;
 
@@ -163,9 +160,6 @@ int history_add_day_to_summary(struct history_sum *s, int64_t day, const struct 
     }
     if (k == s->classes_len && k < HISTORY_CLASSES_MAX) {
         struct class_sum *c = mem_zalloc(sizeof *c + s->len * sizeof c->quarters[0]);
-        if (c == NULL) {
-            return -ENOMEM;
-        }
         memcpy(c->id, d->class_id, sizeof c->id);
         memcpy(c->brand, d->brand, sizeof c->brand);
         s->classes[s->classes_len++] = c;
@@ -184,7 +178,6 @@ int history_add_day_to_summary(struct history_sum *s, int64_t day, const struct 
             s->classes[k]->quarters[at].slots += v[HISTORY_SLOTS];
         }
     }
-    return 0;
 }
 
 double history_get_peak_hour_load(const struct history_sum *s, int64_t started_us, int64_t now_us)

@@ -51,14 +51,13 @@ struct str history_format_day_key(const char *node, int64_t day, char dst[HISTOR
 int history_parse_day_from_key(struct str key, int64_t *ret); /* -EINVAL */
 
 /* Builds the response to GET /v1/history: the quarters from `first` to `last`, in buckets of `step`
- * quarters that begin at multiples of `step`. history_create_summary() returns 0, -E2BIG (too many
- * buckets) or -ENOMEM. */
+ * quarters that begin at multiples of `step`. history_create_summary() returns 0 or -E2BIG (too
+ * many buckets). */
 struct history_sum;
 int history_create_summary(int64_t first, int64_t last, uint32_t step, struct history_sum **ret);
 struct history_sum *history_free_summary(struct history_sum *s);
 bool history_is_day_in_summary_range(const struct history_sum *s, int64_t day);
-int history_add_day_to_summary(struct history_sum *s, int64_t day,
-                               const struct history_day *d); /* -ENOMEM */
+void history_add_day_to_summary(struct history_sum *s, int64_t day, const struct history_day *d);
 void history_write_summary_json(const struct history_sum *s, struct json_w *w);
 /* Returns the mean number of busy slots in the busiest hour, or in the whole history if that is
  * shorter. If this node's start, started_us, is in the first recorded quarter, the history begins

@@ -48,7 +48,7 @@ void runs_note_merged_end(struct node *n, const struct job_replica *v)
         return; /* no program has ended in that way */
     }
     if (n->runs->ended_twice == NULL) {
-        n->runs->ended_twice = base_alloc(&n->scope, sizeof *n->runs->ended_twice, NULL);
+        n->runs->ended_twice = scope_alloc(&n->scope, sizeof *n->runs->ended_twice, NULL);
     }
     struct twice_ended_job *x = find_entry(n->runs->ended_twice, v->run.job);
     const bool is_known_job = is_listed(n, x) && strcmp(x->job, v->run.job) == 0;

@@ -188,7 +188,7 @@ static void on_run_ended(struct node *n, const struct run *run)
 
 /* ---- for the API ---- */
 
-static int add_days_to_summary(struct node *n, struct history_sum *sum)
+static void add_days_to_summary(struct node *n, struct history_sum *sum)
 {
     struct table_walk walk = { .type = TABLE_HISTORY };
     struct table_row_view row;
@@ -198,17 +198,16 @@ static int add_days_to_summary(struct node *n, struct history_sum *sum)
 
     sample_usage(n);
     (void)get_own_day_row(n, own, &d);
-    int rc = history_add_day_to_summary(sum, n->history->quarter / HISTORY_QUARTERS, &d);
-    while (rc == 0 && table_next(table_core(n->table), &walk, &row)) {
+    history_add_day_to_summary(sum, n->history->quarter / HISTORY_QUARTERS, &d);
+    while (table_next(table_core(n->table), &walk, &row)) {
         if (!str_eqs(row.key, own) && history_parse_day_from_key(row.key, &day) == 0 &&
             history_is_day_in_summary_range(sum, day) && history_day_read(row.value, &d) == 0) {
-            rc = history_add_day_to_summary(sum, day, &d);
+            history_add_day_to_summary(sum, day, &d);
         }
     }
-    return rc;
 }
 
-int runs_get_peak_hour_load(struct node *n, double *ret)
+void runs_get_peak_hour_load(struct node *n, double *ret)
 {
     enum { WEEK = HISTORY_FINE_DAYS * HISTORY_QUARTERS };
     const int64_t now_us = sys_wall_us();
@@ -216,13 +215,10 @@ int runs_get_peak_hour_load(struct node *n, double *ret)
     const int64_t last = get_quarter_hour(now_us);
     struct history_sum *sum = NULL;
 
-    int rc = history_create_summary(last > WEEK ? last - WEEK : 0, last, 1, &sum);
-    rc = rc == 0 ? add_days_to_summary(n, sum) : rc;
-    if (rc == 0) {
-        *ret = history_get_peak_hour_load(sum, now_us - up_us, now_us);
-    }
+    INSIST(history_create_summary(last > WEEK ? last - WEEK : 0, last, 1, &sum) == 0);
+    add_days_to_summary(n, sum);
+    *ret = history_get_peak_hour_load(sum, now_us - up_us, now_us);
     history_free_summary(sum);
-    return rc;
 }
 
 int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
@@ -244,24 +240,22 @@ int runs_write_history(struct node *n, int64_t since_us, uint64_t step_ms, struc
         return err_say(e, -EINVAL, "step: must be a multiple of 15m, up to %dd", HISTORY_DAYS);
     }
     int rc = history_create_summary(first, last, (uint32_t)(step_ms / QUARTER_MS), &sum);
-    if (rc == -E2BIG) {
+    if (rc != 0) {
         return err_say(e, -EINVAL,
                        "step: the response would have more than %d steps; choose a longer step",
                        HISTORY_BUCKETS_MAX);
     }
-    rc = rc == 0 ? add_days_to_summary(n, sum) : rc;
-    if (rc == 0) {
-        history_write_summary_json(sum, w);
-    }
+    add_days_to_summary(n, sum);
+    history_write_summary_json(sum, w);
     history_free_summary(sum);
-    return rc == 0 ? 0 : err_set(e, rc, "cannot sum up the history of runs");
+    return 0;
 }
 
 /* ---- start and end ---- */
 
 static int start_history(struct node *n, struct err *e)
 {
-    n->history = base_new(sizeof *n->history, "the history");
+    n->history = mem_zalloc(sizeof *n->history);
     n->history->quarter = get_quarter_hour(sys_wall_us());
     /* Delay the first write, so that a node with a new disk receives its old row before adding to
      * it. */

@@ -58,7 +58,7 @@ static struct image_wait *find_wait(const struct node *n, const struct run *run)
 static struct image_wait *add_wait(struct node *n, const struct run *run)
 {
     struct runs_image_waits *x = n->runs->image_waits;
-    struct image_wait *w = base_new(sizeof *w, "a wait for an image");
+    struct image_wait *w = mem_zalloc(sizeof *w);
 
     w->key = hash_job_and_image(run);
     w->since_us = run->ended_us;
@@ -172,7 +172,7 @@ static void release_waits(void *p)
 
 void runs_image_waits_init(struct node *n, uint64_t k0, uint64_t k1)
 {
-    struct runs_image_waits *x = base_alloc(&n->scope, sizeof *x, release_waits);
+    struct runs_image_waits *x = scope_alloc(&n->scope, sizeof *x, release_waits);
 
     list_init(&x->list);
     map_init(&x->by_key, WAITS_MAX, k0, k1);

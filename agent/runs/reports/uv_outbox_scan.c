@@ -60,7 +60,7 @@ static void read_outbox_page(void *arg)
 void runs_outbox_scan(struct node *n, enum job_outbox_level level, runs_outbox_each_fn *each,
                       void (*done)(struct node *n))
 {
-    struct scan *x = base_open(&n->scope, sizeof *x, NULL);
+    struct scan *x = scope_open(&n->scope, sizeof *x, NULL);
 
     *x = (struct scan){ .node = n,
                         .level = level,

@@ -43,7 +43,7 @@ static void report_run(struct listing *l, struct ulid id)
 
 void runs_report_long_preparations(struct node *n, const struct problem_sink *sink)
 {
-    AUTO_MEM struct listing *l = base_new(sizeof *l, "the list of problems");
+    AUTO_MEM struct listing *l = mem_zalloc(sizeof *l);
     struct executor_attempt here;
 
     l->node = n;

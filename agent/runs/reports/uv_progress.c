@@ -60,7 +60,7 @@ void runs_set_progress(struct node *n, struct ulid id, const struct run_progress
                        answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new_cancellable(n, fn, arg);
-    struct reporting *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct reporting *x = scope_alloc(scope_of(q), sizeof *x, NULL);
 
     q->id = id;
     *x = (struct reporting){ .query = q, .progress = *progress };

@@ -250,7 +250,7 @@ static void read_result_page(struct listing *x)
 void runs_list_results(struct node *n, struct scope *scope, const struct run *batch,
                        struct runs_result *v, runs_results_fn *fn, void *arg)
 {
-    struct listing *x = base_alloc(scope, sizeof *x, NULL);
+    struct listing *x = scope_alloc(scope, sizeof *x, NULL);
 
     *x = (struct listing){ .node = n, .batch = batch, .v = v, .fn = fn, .arg = arg };
     runs_init_result_node_iterator(&x->holders, batch, 0);
@@ -324,7 +324,7 @@ static void search_page(struct search *x)
 void runs_search_members_for_batch_runs(struct node *n, struct scope *scope,
                                         const struct runs_batch_search *asked)
 {
-    struct search *x = base_open(scope, sizeof *x, NULL);
+    struct search *x = scope_open(scope, sizeof *x, NULL);
 
     *x = (struct search){ .node = n, .asked = *asked };
     search_page(x);

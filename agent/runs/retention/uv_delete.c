@@ -55,9 +55,7 @@ static void write_tombstone(struct deletion *d)
     struct err e = { .code = 0 };
 
     (void)snprintf(d->key, sizeof d->key, "%s/%s", d->run.job, base_id_text(d->run.id, id));
-    if (job_write_tombstone(&d->run, &value) != 0) {
-        base_out_of_memory("a tombstone");
-    }
+    INSIST(job_write_tombstone(&d->run, &value) == 0);
     const struct str key = str_of(d->key);
     int rc = base_rows_admit(n, d->caller.prefix, TABLE_DELETED, key, value.len, &e);
     rc = rc != 0 ? rc
@@ -151,7 +149,7 @@ void runs_delete(struct node *n, const struct caller *caller, struct ulid id, an
                  void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct deletion *d = base_alloc(scope_of(q), sizeof *d, NULL);
+    struct deletion *d = scope_alloc(scope_of(q), sizeof *d, NULL);
 
     d->query = q;
     d->caller = *caller;

@@ -62,12 +62,10 @@ static void remove_outputs_in_thread(void *p)
 
 static void outputs_remove(struct node *n, const struct job_store_gone *gone, size_t len)
 {
-    struct outputs_gone *x =
-        len != 0 ? scope_open(&n->scope, sizeof(*x) + len * sizeof(x->v[0]), NULL) : NULL;
-
-    if (x == NULL) {
-        return; /* nothing to do, or out of memory: then the files stay, unreferenced */
+    if (len == 0) {
+        return;
     }
+    struct outputs_gone *x = scope_open(&n->scope, sizeof(*x) + len * sizeof(x->v[0]), NULL);
     x->dir = n->dirs.outputs;
     x->n = len;
     memcpy(x->v, gone, len * sizeof(x->v[0]));
@@ -311,10 +309,10 @@ static void keep_needed_images(struct node *n)
 
     job_core_counts(get_run_queue(n), &counts);
     if (counts.queued == 0 ||
-        (n->runs->retention->uses_ms != 0 && now - n->runs->retention->uses_ms < USES_MS) ||
-        (u = scope_open(&n->scope, sizeof(*u), NULL)) == NULL) {
+        (n->runs->retention->uses_ms != 0 && now - n->runs->retention->uses_ms < USES_MS)) {
         return;
     }
+    u = scope_open(&n->scope, sizeof(*u), NULL);
     n->runs->retention->uses_ms = now;
     u->node = n;
     base_asked(job_store_load_unfinished(n->store, scope_of(u), on_unfinished_run_page_read,
@@ -354,7 +352,7 @@ static void on_retention_timer(void *arg)
 
 void runs_retention_init(struct node *n)
 {
-    struct runs_retention *x = base_alloc(&n->scope, sizeof *x, NULL);
+    struct runs_retention *x = scope_alloc(&n->scope, sizeof *x, NULL);
 
     n->runs->retention = x;
     x->node = n;

@@ -123,7 +123,7 @@ static void begin_purge(struct purge *p)
         end_purge(p);
         return;
     }
-    p->tombstone = base_alloc(scope_of(p), sizeof *p->tombstone, NULL);
+    p->tombstone = scope_alloc(scope_of(p), sizeof *p->tombstone, NULL);
     if (json_parse(row.value.p, row.value.n, NULL, &doc, &e) != 0 ||
         run_from_json(json_root(doc), p->tombstone, &e) != 0) {
         log_error("the record that run %s was deleted cannot be read: %s", p->key, err_text(&e));
@@ -149,7 +149,7 @@ static void begin_waiting_purges(struct node *n)
 
 void runs_tombstones_apply(struct node *n, struct str key, struct query *q)
 {
-    struct purge *p = base_open(&n->scope, sizeof *p, NULL);
+    struct purge *p = scope_open(&n->scope, sizeof *p, NULL);
 
     p->node = n;
     p->query = q;
@@ -206,7 +206,7 @@ void runs_tombstones_tick(struct node *n)
 
 int runs_tombstones_start(struct node *n)
 {
-    struct runs_tombstones *all = base_alloc(&n->scope, sizeof *all, NULL);
+    struct runs_tombstones *all = scope_alloc(&n->scope, sizeof *all, NULL);
     struct table_walk walk = { .type = TABLE_DELETED };
     struct table_row_view row;
 

@@ -60,9 +60,6 @@ int sandbox_output_open(int runs_dirfd, struct ulid run, uint32_t attempt,
         return err_set(e, -errno, "cannot open the run's directory '%s'", name);
     }
     struct sandbox_output *o = mem_zalloc(sizeof(*o));
-    if (o == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the run's directory '%s'", name);
-    }
     o->dir = fd_take(&dir);
     const int rc = open_parts(o, runs_dirfd, name);
     if (rc != 0) {
@@ -77,17 +74,13 @@ int sandbox_output_of_row(struct str row, struct sandbox_output **ret)
 {
     struct str parts[SANDBOX_PARTS];
     int rc = sandbox_row_decode(row, parts);
-    struct sandbox_output *o = rc == 0 ? mem_zalloc(sizeof(*o)) : NULL;
-    if (o == NULL) {
-        return rc != 0 ? rc : -ENOMEM;
-    }
-    o->dir = -1;
-    for (size_t i = 0; rc == 0 && i < SANDBOX_PARTS; i++) {
-        rc = body_of_bytes(parts[i], &o->parts[i]);
-    }
     if (rc != 0) {
-        sandbox_output_free(o);
         return rc;
+    }
+    struct sandbox_output *o = mem_zalloc(sizeof(*o));
+    o->dir = -1;
+    for (size_t i = 0; i < SANDBOX_PARTS; i++) {
+        body_of_bytes(parts[i], &o->parts[i]);
     }
     *ret = o;
     return 0;

@@ -54,9 +54,6 @@ int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t lo
         return -errno;
     }
     struct sandbox_scribe *s = mem_zalloc(sizeof(*s));
-    if (s == NULL) {
-        return -ENOMEM;
-    }
     s->dir = sys_open_dir(dirfd, name, true);
     const struct log_shape shape = sandbox_log_shape_of(log_bytes);
     /* The directory of a small output is removed when the run ends, so a reader must be able to

@@ -78,9 +78,6 @@ static int client_queue(struct sandbox_client *c, const uint8_t *bytes, const in
         return -ENOBUFS;
     }
     struct waiting *w = mem_zalloc(sizeof(*w));
-    if (w == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i < FDS; i++) {
         w->fd[i] = fd[i] < 0 ? -1 : fd_dup(fd[i], 3);
         if (fd[i] >= 0 && w->fd[i] < 0) {
@@ -396,10 +393,6 @@ int sandbox_client_start(struct loop *l, int fd, const struct sandbox_client_eve
                          void *arg, struct sandbox_client **ret, struct err *e)
 {
     struct sandbox_client *c = mem_zalloc(sizeof(*c));
-    if (c == NULL) {
-        fd_close(fd);
-        return err_set(e, -ENOMEM, "cannot connect to the launcher, the process that starts runs");
-    }
     int rc = fd_set_nonblock(fd, 1);
     if (rc == 0) {
         (void)fd_set_cloexec(fd, 1);

@@ -239,10 +239,6 @@ void sandbox_dns_take(struct dns_query *q, const void *p, size_t n, bool by_tcp)
     }
     if (n > DNS_MESSAGE_MAX) {
         q->large = mem_dup(p, n);
-        if (q->large == NULL) {
-            query_fail(q, DNS_SERVFAIL);
-            return;
-        }
     } else {
         memcpy(q->message, p, n);
     }
@@ -348,9 +344,6 @@ bool sandbox_dns_ask(struct dns_run *r, const void *p, size_t n, const struct so
     }
     sys_random(&random, sizeof(random));
     struct dns_query *q = mem_zalloc(sizeof(*q));
-    if (q == NULL) {
-        return false;
-    }
     q->dns = d;
     q->run = r;
     q->conn = conn;
@@ -438,27 +431,23 @@ static void run_end(struct dns_run *r)
     loop_owner_close(&r->owner);
 }
 
-static int copy_rules(struct dns_run *r, const struct egress_rule *rules, size_t n)
+static void copy_rules(struct dns_run *r, const struct egress_rule *rules, size_t n)
 {
     size_t names = 0;
     for (size_t i = 0; i < n; i++) {
         names += rules[i].net.kind == EGRESS_NAME ? 1 : 0;
     }
     if (names == 0) {
-        return 0;
+        return;
     }
     r->only_names = names == n;
     r->rules = mem_calloc(names, sizeof(*r->rules));
     r->open = mem_calloc(SANDBOX_EGRESS_MAX, sizeof(*r->open));
-    if (r->rules == NULL || r->open == NULL) {
-        return -ENOMEM;
-    }
     for (size_t i = 0; i < n; i++) {
         if (rules[i].net.kind == EGRESS_NAME) {
             r->rules[r->rules_len++] = rules[i];
         }
     }
-    return 0;
 }
 
 int sandbox_dns_serve(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int fd,
@@ -466,11 +455,10 @@ int sandbox_dns_serve(struct sandbox_dns *d, struct ulid run, uint32_t attempt, 
 {
     AUTO_FD int socket_fd = fd;
     struct dns_run *r = mem_zalloc(sizeof(*r));
-    if (r == NULL || copy_rules(r, rules, n) < 0 || uv_udp_init(d->loop->uv, &r->udp) != 0) {
-        if (r != NULL) {
-            mem_free(r->rules);
-            mem_free(r->open);
-        }
+    copy_rules(r, rules, n);
+    if (uv_udp_init(d->loop->uv, &r->udp) != 0) {
+        mem_free(r->rules);
+        mem_free(r->open);
         mem_free(r);
         return -ENOMEM;
     }
@@ -551,21 +539,17 @@ static void dns_closed(struct loop_owner *o)
     }
 }
 
-int sandbox_dns_start(struct loop *l, struct sandbox_client *client, const char *resolvers,
-                      struct sandbox_dns **ret, struct err *e)
+struct sandbox_dns *sandbox_dns_start(struct loop *l, struct sandbox_client *client,
+                                      const char *resolvers)
 {
     struct sandbox_dns *d = mem_zalloc(sizeof(*d));
-    if (d == NULL) {
-        return err_set(e, -ENOMEM, "cannot start answering runs' DNS questions");
-    }
     d->loop = l;
     d->client = client;
     d->configured = resolvers;
     list_init(&d->runs);
     list_init(&d->queries);
     loop_owner_init(&d->owner, l, dns_closed);
-    *ret = d;
-    return 0;
+    return d;
 }
 
 void sandbox_dns_close(struct sandbox_dns *d, void (*on_closed)(void *arg), void *arg)

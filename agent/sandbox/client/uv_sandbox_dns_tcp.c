@@ -144,9 +144,6 @@ static void conn_take(struct dns_run *r)
 {
     struct sandbox_dns *d = r->dns;
     struct dns_conn *c = mem_zalloc(sizeof(*c));
-    if (c == NULL) {
-        return; /* accept_next() retries when a connection closes */
-    }
     r->knocks = false;
     c->dns = d;
     c->run = r;

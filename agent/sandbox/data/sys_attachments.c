@@ -375,9 +375,6 @@ int sandbox_attachments_gather(struct sandbox_job *job, struct cache_holds *cach
     struct attachments *o = job->attachments = mem_zalloc(sizeof(*o));
     bool of_host = false;
 
-    if (o == NULL) {
-        return err_set(e, -ENOMEM, "cannot collect the run's mounts");
-    }
     o->disk = -1;
     if (job->fd[SPAWN_FD_INVENTORY] < 0) {
         return err_say(e, -ENODEV, "this node has not yet detected its volumes and devices");

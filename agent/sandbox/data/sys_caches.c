@@ -104,11 +104,11 @@ static int by_use(const void *a, const void *b)
     return x->used_us != y->used_us ? (x->used_us < y->used_us ? -1 : 1) : strcmp(x->name, y->name);
 }
 
-/* Lists the directory's caches. Returns NULL if out of memory. */
+/* Lists the directory's caches. */
 static struct caches *list_read(int dir)
 {
     struct caches *all = mem_zalloc(sizeof(*all));
-    DIR *d = all != NULL ? list_open(dir) : NULL;
+    DIR *d = list_open(dir);
     const struct dirent *entry;
     while (d != NULL && all->len < ARRAY_LEN(all->v) && (entry = readdir(d)) != NULL) {
         struct cache *c = &all->v[all->len];
@@ -219,7 +219,7 @@ bool sandbox_cache_drop_one(int dir)
 uint64_t sandbox_cache_bytes(int dir)
 {
     AUTO_MEM struct caches *all = list_read(dir);
-    return all != NULL ? all->bytes : 0;
+    return all->bytes;
 }
 
 void sandbox_cache_forget(int dir, const char *which)
@@ -316,11 +316,11 @@ static int cache_make(int dir, const char *name, const struct cache_order *o,
     AUTO_MEM struct caches *all = list_read(dir);
     struct cache wanted = { .bytes = size, .tenant_len = o->tenant_len };
     (void)str_copy(wanted.name, sizeof(wanted.name), str_of(name));
-    if (all != NULL && o->bytes <= o->room_bytes) {
+    if (o->bytes <= o->room_bytes) {
         (void)list_trim(dir, all, others > size - o->bytes ? others - (size - o->bytes) : 0,
                         &wanted, 0);
     }
-    if (all == NULL || o->bytes > o->room_bytes || all->bytes > others || all->len >= CACHES_MAX) {
+    if (o->bytes > o->room_bytes || all->bytes > others || all->len >= CACHES_MAX) {
         return err_say(e, -ENOSPC, "there is no room for this cache (caches.max_bytes, node.disk)");
     }
     (void)unlinkat(dir, making, 0);

@@ -15,7 +15,7 @@ int sandbox_inventory_read(int fd, struct json_doc **ret, struct err *e)
         return err_say(e, -EINVAL, "the node's list of volumes, devices and caches is too long");
     }
     AUTO_MEM char *text = mem_alloc((size_t)st.st_size + 1);
-    ssize_t n = text == NULL ? -ENOMEM : sys_pread_full(fd, text, (size_t)st.st_size, 0);
+    ssize_t n = sys_pread_full(fd, text, (size_t)st.st_size, 0);
     return n < 0 ? err_set(e, (int)n, "cannot read the node's inventory of volumes and devices")
                  : json_parse(text, (size_t)n, &limits, ret, e);
 }

@@ -304,7 +304,7 @@ void sandbox_volume_scan(const char *lines, const struct volume_host *host, stru
     struct str line;
     size_t n = 0;
 
-    while (all != NULL && n < VOLUME_COUNT_MAX && str_split(&rest, '\n', &line)) {
+    while (n < VOLUME_COUNT_MAX && str_split(&rest, '\n', &line)) {
         if (volume_parse(line, &all[n].v, NULL) == 0) {
             resolve(&all[n++]);
         }

@@ -46,7 +46,7 @@ static int read_image_file(const char *path, struct buf *out, struct err *e)
         return err_say(e, -EFBIG, "the image's '/%s' is over 1 MiB", path);
     }
     char *p = buf_reserve(out, (size_t)st.st_size + 1);
-    ssize_t n = p != NULL ? sys_read_full(fd, p, (size_t)st.st_size) : -ENOMEM;
+    ssize_t n = p != NULL ? sys_read_full(fd, p, (size_t)st.st_size) : buf_error(out);
     if (n < 0) {
         return err_set(e, (int)n, "cannot read the image's '/%s'", path);
     }
@@ -168,20 +168,18 @@ static char **env_find(char **env, const char *name)
 
 /* Appends our directory to PYTHONPATH, unless the job or its image has chosen Python's buffering.
  */
-static bool add_python_path(char **env)
+static void add_python_path(char **env)
 {
     char **place = env_find(env, "PYTHONPATH");
     const char *before = *place != NULL ? *place : "PYTHONPATH=";
     const size_t cap = strlen(before) + sizeof ":" SANDBOX_PYTHON_DIR;
 
     if (*env_find(env, "PYTHONUNBUFFERED") != NULL) {
-        return true;
+        return;
     }
-    if ((*place = mem_alloc(cap)) != NULL) {
-        snprintf(*place, cap, "%s%s" SANDBOX_PYTHON_DIR, before,
-                 strcmp(before, "PYTHONPATH=") != 0 ? ":" : "");
-    }
-    return *place != NULL;
+    *place = mem_alloc(cap);
+    snprintf(*place, cap, "%s%s" SANDBOX_PYTHON_DIR, before,
+             strcmp(before, "PYTHONPATH=") != 0 ? ":" : "");
 }
 
 /* Builds the job's environment: the spec's entries, plus defaults. */
@@ -192,9 +190,6 @@ static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *
     static char path[128];
     static const char *const names[] = { "PATH", "HOSTNAME", "HOME" };
     char **env = mem_calloc(s->env_len + ARRAY_LEN(names) + 2 + SANDBOX_SECRETS_MAX, sizeof(*env));
-    if (env == NULL) {
-        return NULL;
-    }
     memcpy(env, s->env, s->env_len * sizeof(*env));
     size_t n = s->env_len;
     snprintf(home, sizeof(home), "HOME=%s", u->home);
@@ -206,7 +201,8 @@ static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *
             env[n++] = defaults[i];
         }
     }
-    return add_python_path(env) ? env : mem_free(env);
+    add_python_path(env);
+    return env;
 }
 
 /* Calls execve(), searching PATH as a shell does. Returns the most informative error: EACCES takes
@@ -552,9 +548,6 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
     }
     rc = rc == 0 ? job_be_nice(job->spec.limits.nice, &e) : rc;
     char **env = rc == 0 ? make_env(&job->spec, u) : NULL;
-    if (rc == 0 && env == NULL) {
-        rc = err_set(&e, -ENOMEM, "cannot create the environment for the job's command");
-    }
     if (rc == 0 && job->spec.secrets) {
         rc = sandbox_secrets_env(&job->secret_env, env, &e);
         rc = rc == 0 ? sandbox_secrets_make_mask(&job->mask, &e) : rc;

@@ -92,7 +92,7 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
 
     ustar_head(&entry, &head);
     if (buf_error(&head) < 0) {
-        return err_set(p->e, -ENOMEM, "its files could not be stored");
+        return err_set(p->e, buf_error(&head), "its files could not be stored");
     }
     if (++p->count > SANDBOX_FILES_MAX) {
         return err_say(p->e, -E2BIG, "left more than %d files as results", SANDBOX_FILES_MAX);
@@ -121,14 +121,11 @@ static int find_first_path(struct pack *p, const struct stat *st, struct str *re
         return 0;
     }
     inode = mem_alloc(sizeof *inode + strlen(p->path) + 1);
-    if (inode != NULL) {
-        memcpy(inode->key, key, sizeof key);
-        memcpy(inode->first_path, p->path, strlen(p->path) + 1);
-    }
-    if (inode == NULL ||
-        map_add(&p->inodes, (struct str){ (const char *)inode->key, sizeof key }, inode) != 0) {
+    memcpy(inode->key, key, sizeof key);
+    memcpy(inode->first_path, p->path, strlen(p->path) + 1);
+    if (map_add(&p->inodes, (struct str){ (const char *)inode->key, sizeof key }, inode) != 0) {
         mem_free(inode);
-        return err_set(p->e, -ENOMEM, "its files could not be stored");
+        return err_set(p->e, -ENOBUFS, "its files could not be stored");
     }
     return 0;
 }

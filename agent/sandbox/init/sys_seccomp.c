@@ -626,10 +626,6 @@ int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e)
     }
     size_t len = ARRAY_LEN(prologue);
     struct sock_filter *code = mem_calloc(len + 2 * n - 1 + (size_t)GATES * GATE, sizeof(*code));
-    if (code == NULL) {
-        return err_set(e, -ENOMEM,
-                       "cannot build the seccomp filter that limits the job's system calls");
-    }
     memcpy(code, prologue, sizeof(prologue));
     len += put_ranges(ranges, n, code + len);
     len = (kind & FILTER_GATED) != 0 ? put_gates(code, len) : len;

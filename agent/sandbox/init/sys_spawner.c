@@ -428,8 +428,7 @@ static int box_read(struct slot_box *ret)
     size_t filter_size = f.filter_len * sizeof(struct sock_filter);
     filter.filter = mem_alloc(filter_size);
     char *resolv = mem_zalloc(f.resolv_len + 1);
-    if (filter.filter == NULL || resolv == NULL ||
-        sys_pread_full(fd, filter.filter, filter_size, at) != (ssize_t)filter_size ||
+    if (sys_pread_full(fd, filter.filter, filter_size, at) != (ssize_t)filter_size ||
         sys_pread_full(fd, resolv, f.resolv_len, at + filter_size) != (ssize_t)f.resolv_len) {
         return -EIO;
     }
@@ -527,9 +526,6 @@ static void spawner_main(const struct slot_box *box)
     struct sandbox_job *job = mem_zalloc(sizeof(*job));
     sigset_t all;
     prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
-    if (s == NULL || job == NULL) {
-        _exit(1);
-    }
     /* Block all signals. init inherits this mask, so an order from the launcher (a signal) that
      * arrives before init's signalfd exists stays pending. */
     sigfillset(&all);

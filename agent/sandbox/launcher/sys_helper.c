@@ -409,7 +409,7 @@ void sandbox_helper_layer(struct launcher *l, enum helper_kind kind, const struc
 static int keep_list(int fd, struct buf *text, struct map *keep)
 {
     char *p = buf_reserve(text, SANDBOX_KEEP_MAX);
-    ssize_t n = p == NULL ? -ENOMEM : sys_pread_full(fd, p, SANDBOX_KEEP_MAX, 0);
+    ssize_t n = p == NULL ? buf_error(text) : sys_pread_full(fd, p, SANDBOX_KEEP_MAX, 0);
     if (n < 0) {
         return (int)n;
     }

@@ -360,7 +360,9 @@ static int launcher_start(struct launcher *l, struct err *e)
     /* Refuse to start if no run could: such a node looks idle, and would attract all the cluster's
      * runs. */
     rc = rc == 0 ? sandbox_idmap_find(l, e) : rc;
-    rc = rc == 0 ? sandbox_scan_start(l, e) : rc;
+    if (rc == 0) {
+        sandbox_scan_start(l);
+    }
     if (rc < 0) {
         return rc;
     }

@@ -425,7 +425,7 @@ void sandbox_resctrl_end(struct launcher *l); /* removes groups that no live run
 /* ---- sandboxes built ahead (sys_pool.c) ---- */
 
 /* Finds or registers the spec's kind of sandbox: the entry that it shares with all specs that the
- * same prepared sandbox fits. Returns NULL if out of memory. */
+ * same prepared sandbox fits. */
 struct box_key *sandbox_pool_key(struct launcher *l, const struct sandbox_spec *spec);
 /* Chooses the best slot for a run, or returns NULL if none is available now. `key` is the run's
  * kind from sandbox_pool_key(), or NULL if the run cannot use a prepared sandbox. */
@@ -578,7 +578,7 @@ struct scan {
     uint64_t stamp; /* fingerprint of the device configuration files when the scan began */
 };
 /* _start() begins the first scan, and _await() waits a short time for it to finish. */
-int sandbox_scan_start(struct launcher *l, struct err *e);
+void sandbox_scan_start(struct launcher *l);
 void sandbox_scan_await(struct launcher *l);
 void sandbox_scan_on_exit(struct launcher *l);
 void sandbox_scan_report(struct launcher *l); /* sends the inventory to the agent process */
@@ -716,7 +716,7 @@ int sandbox_launcher_watch(struct launcher *l, struct watch *w, enum watch_kind 
 void sandbox_launcher_unwatch(struct launcher *l, struct watch *w); /* also closes w->fd */
 /* Lets slots_len grow to `len`, which is slots_max at most. The new slots are EMPTY. */
 void sandbox_launcher_add_slots(struct launcher *l, uint32_t len);
-/* Decides how many slots there are, and allocates them. -EINVAL, -ENOMEM. */
+/* Decides how many slots there are, and allocates them. -EINVAL. */
 int sandbox_launcher_make_slots(struct launcher *l, struct err *e);
 bool sandbox_launcher_is_worker_slot(const struct launcher *l, uint32_t slot);
 uint64_t sandbox_launcher_memory(

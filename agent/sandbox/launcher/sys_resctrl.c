@@ -287,7 +287,7 @@ static int begin(struct launcher *l, struct resctrl *r)
     len = len < counted ? len : counted;
     r->groups = mem_free(r->groups);
     r->groups = len > 0 ? mem_calloc(len, sizeof(*r->groups)) : NULL;
-    r->pool = (struct rdt_pool){ .groups = r->groups, .len = r->groups != NULL ? len : 0 };
+    r->pool = (struct rdt_pool){ .groups = r->groups, .len = len };
     r->made = r->there = false;
     r->confinement = CONFINEMENT_UNKNOWN;
     r->class_retry_ms = 0;
@@ -301,14 +301,12 @@ static int begin(struct launcher *l, struct resctrl *r)
 bool sandbox_resctrl_start(struct launcher *l)
 {
     const char *path = l->settings->telemetry.resctrl_path;
-    struct resctrl *r = mem_zalloc(sizeof(*r));
-    if (r == NULL || l->cg.version == 0) {
+    if (l->cg.version == 0) {
         /* Without cgroups we cannot list a sandbox's processes. */
-        log_info("cache use and memory bandwidth of runs are not measured: %s",
-                 r == NULL ? "out of memory" : "there are no cgroups");
-        mem_free(r);
+        log_info("cache use and memory bandwidth of runs are not measured: there are no cgroups");
         return false;
     }
+    struct resctrl *r = mem_zalloc(sizeof(*r));
     l->resctrl = r;
     (void)str_copy(r->prefix, sizeof(r->prefix), str_of(l->cg.group));
     (void)str_copy(r->path, sizeof(r->path), str_of(path + (path[0] == '/' ? 1 : 0)));

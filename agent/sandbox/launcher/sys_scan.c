@@ -220,14 +220,10 @@ void sandbox_scan_on_exit(struct launcher *l)
     s->making = fd_close(s->making);
 }
 
-int sandbox_scan_start(struct launcher *l, struct err *e)
+void sandbox_scan_start(struct launcher *l)
 {
     l->scan.settings = mem_dup(l->settings, sizeof(*l->settings));
-    if (l->scan.settings == NULL) {
-        return err_set(e, -ENOMEM, "cannot store the settings for inspecting volumes and devices");
-    }
     scan_begin(l);
-    return 0;
 }
 
 void sandbox_scan_await(struct launcher *l)

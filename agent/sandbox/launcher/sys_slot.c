@@ -299,7 +299,7 @@ static int slot_build_for(struct slot *s, const struct run_order *o, struct err 
 {
     const bool of_a_kind = sandbox_pool_has_kind(o->spec);
     struct box_key *key = of_a_kind ? sandbox_pool_key(s->l, o->spec) : NULL;
-    return of_a_kind && key == NULL ? err_set(e, -ENOMEM, "cannot build a sandbox")
+    return of_a_kind && key == NULL ? err_set(e, -EIO, "cannot build a sandbox")
                                     : sandbox_slot_build(s, key, o, e);
 }
 

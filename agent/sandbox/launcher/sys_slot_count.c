@@ -200,9 +200,6 @@ int sandbox_launcher_make_slots(struct launcher *l, struct err *e)
     l->extra_at = l->run_slots + worker_slots(l);
     l->slots_max = l->extra_at + extra_slots(l);
     l->slots = mem_calloc(l->slots_max, sizeof(*l->slots));
-    if (l->slots == NULL) {
-        return err_set(e, -ENOMEM, "cannot create %u slots for runs", l->slots_max);
-    }
     sandbox_launcher_add_slots(l, l->extra_at);
     return 0;
 }

@@ -197,10 +197,6 @@ static struct nat *nat_get(struct launcher *l, struct err *e)
         return n;
     }
     n = mem_zalloc(sizeof(*n));
-    if (n == NULL) {
-        err_set(e, -ENOMEM, "cannot set up the run's network");
-        return NULL;
-    }
     n->route = n->nft = n->own = n->sysfs = n->gate = n->news.fd = n->sysctls.fd = -1;
     buf_init(&n->out, NFT_BATCH_MAX);
     if (nat_fill(l, n, e) < 0) {
@@ -249,15 +245,13 @@ static void slot_nat_free(struct slot *s)
 static struct slot_nat *slot_nat_new(void)
 {
     struct slot_nat *sn = mem_zalloc(sizeof(*sn));
-    if (sn != NULL) {
-        sn->netns = sn->route = sn->dns = sn->dns_tcp = sn->icmp[0] = sn->icmp[1] = -1;
-        sn->tcp = SLOT_TCP_NONE;
-        for (size_t i = 0; i < NET_FILES; i++) {
-            sn->files[i] = -1;
-        }
-        buf_init(&sn->adopted, NFT_BATCH_MAX);
-        (void)!getrandom(&sn->zone, sizeof(sn->zone), 0);
+    sn->netns = sn->route = sn->dns = sn->dns_tcp = sn->icmp[0] = sn->icmp[1] = -1;
+    sn->tcp = SLOT_TCP_NONE;
+    for (size_t i = 0; i < NET_FILES; i++) {
+        sn->files[i] = -1;
     }
+    buf_init(&sn->adopted, NFT_BATCH_MAX);
+    (void)!getrandom(&sn->zone, sizeof(sn->zone), 0);
     return sn;
 }
 
@@ -307,9 +301,6 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
     struct slot_nat *sn = slot_nat_new();
     sandbox_nat_addrs(&n->plan, s->box.slot, &a);
     s->nat = sn;
-    if (sn == NULL) {
-        return err_set(e, -ENOMEM, "cannot set up the run's network");
-    }
     int rc = sandbox_userns_netns(s->box.userns, &sn->netns, e);
     if (rc == 0 && (rc = slot_sockets(n, sn)) < 0) {
         err_set(e, rc, "cannot enter the sandbox's network namespace");
@@ -333,19 +324,15 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
 }
 
 /* Saves destinations that the run may reach, in case the table has to be recreated. */
-static int slot_remember(struct slot_nat *sn, const struct egress_net *nets, size_t len)
+static void slot_remember(struct slot_nat *sn, const struct egress_net *nets, size_t len)
 {
     struct egress_net *all = NULL;
     if (len != 0) {
         all = mem_realloc(sn->nets, (sn->nets_len + len) * sizeof(*all));
-        if (all == NULL) {
-            return -ENOMEM;
-        }
         memcpy(all + sn->nets_len, nets, len * sizeof(*all));
         sn->nets = all;
         sn->nets_len += len;
     }
-    return 0;
 }
 
 static int slot_rules(struct nat *n, struct slot *s, const struct sandbox_egress *g, struct err *e)
@@ -354,9 +341,7 @@ static int slot_rules(struct nat *n, struct slot *s, const struct sandbox_egress
     struct netlink m;
     sn->limited = g->limited;
     sn->nets_len = 0;
-    if (slot_remember(sn, g->nets, g->nets_len) < 0) {
-        return err_set(e, -ENOMEM, "cannot store the run's egress rules");
-    }
+    slot_remember(sn, g->nets, g->nets_len);
     sandbox_nat_message(n, &m);
     sandbox_nft_begin(&m);
     sandbox_nft_slot(&m, &n->plan, &sn->addrs, !sn->rules, sn->zone, g);
@@ -486,7 +471,7 @@ int sandbox_nat_egress(struct slot *s, const struct egress_net *nets, size_t net
     int rc = sandbox_nat_call(n, &m, n->nft, e);
     if (rc == 0) {
         s->nat->added += (uint32_t)nets_len;
-        (void)slot_remember(s->nat, nets, nets_len);
+        slot_remember(s->nat, nets, nets_len);
         sandbox_nat_table_keep(s->l, n);
     }
     return rc;

@@ -76,8 +76,11 @@ static void write_file_header(struct trigger_input *in, const struct image_tar_e
 static void convert_tar_bytes(struct trigger_input *in, struct str piece, bool is_first)
 {
     struct err e = { 0 };
-    int rc = is_first ? image_tar_new(&in->tar) : 0;
+    int rc = 0;
 
+    if (is_first) {
+        in->tar = image_tar_new();
+    }
     while (rc >= 0 && in->tar != NULL && piece.n != 0 && in->error.code == 0) {
         struct str data;
         size_t used = 0;

@@ -25,16 +25,13 @@ int callbacks_check_document(struct node *n, struct job *job, struct job_problem
         return 0;
     }
     list = mem_alloc(sizeof *list);
-    rc = list == NULL ? -ENOMEM : callbacks_parse(job->callbacks, list, field, e);
+    rc = callbacks_parse(job->callbacks, list, field, e);
     for (size_t i = 0; rc == 0 && i < list->n; i++) {
         const struct trigger_callback *to = &list->items[i];
         rc = to->url[0] != '\0' ? callbacks_check_url(n, str_of(to->url), e) : 0;
         (void)snprintf(field, sizeof field, "callbacks[%zu].url", i);
     }
     mem_free(list);
-    if (rc == -ENOMEM) {
-        return err_set(e, rc, "cannot read the job document's callbacks");
-    }
     return rc == 0 ? 0 : report_field_problem(problems, field, e);
 }
 
@@ -65,7 +62,7 @@ int callbacks_add_to_document(struct node *n, struct job *job, const char *url, 
     (void)buf_addc(&text, ']');
     char *whole = buf_take(&text);
     if (whole == NULL) {
-        return err_set(e, -ENOMEM, "cannot read the job document's callbacks");
+        return err_set(e, -ENOBUFS, "cannot read the job document's callbacks");
     }
     mem_free(job->callbacks);
     job->callbacks = whole;
@@ -93,7 +90,7 @@ static void init_callbacks(struct callbacks *c, struct node *n, uint64_t k0, uin
     list_init(&c->postponed);
     list_init(&c->flights);
     list_init(&c->unread);
-    c->trust = base_alloc(&n->scope, sizeof *c->trust, release_tls_context);
+    c->trust = scope_alloc(&n->scope, sizeof *c->trust, release_tls_context);
     (void)str_copy(c->trust->path, sizeof c->trust->path, str_of(n->settings.outbound.bundle));
     c->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
 }
@@ -112,15 +109,13 @@ int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
     const char *ca = n->settings.callbacks.ca_file;
     struct callbacks *c = mem_zalloc(sizeof *c);
 
-    if (c == NULL) {
-        return err_set(e, -ENOMEM, "cannot start the call-backs");
-    }
     n->callbacks = c;
     init_callbacks(c, n, k0, k1);
     if (ca[0] != '\0' && tls_context_of_file(ca, &c->tls, e) != 0) {
         return err_prefix(e, "callbacks.ca_file '%s'", ca);
     }
-    return http_client_start(n->loop, &http, &c->http, e);
+    c->http = http_client_start(n->loop, &http);
+    return 0;
 }
 
 void callbacks_close(struct node *n, void (*done)(struct node *n))

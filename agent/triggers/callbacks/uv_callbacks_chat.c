@@ -165,7 +165,7 @@ static bool read_receivers(const struct node *n, struct str name, struct trigger
 void callbacks_test_chat(struct node *n, struct str job, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    struct test *t = base_alloc(scope_of(q), sizeof *t, release_test_request_slot);
+    struct test *t = scope_alloc(scope_of(q), sizeof *t, release_test_request_slot);
 
     t->query = q;
     (void)str_copy(t->tenant, sizeof t->tenant, str_of(base_tenant_of(n, job)));

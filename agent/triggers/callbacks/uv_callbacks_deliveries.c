@@ -90,9 +90,7 @@ static void write_delivery_json(const struct callbacks_delivery *d, struct json_
 static struct str format_disabled_receiver_key(struct buf *b, const char *job, const char *url)
 {
     (void)buf_addf(b, "%s\n%s", job, url);
-    if (buf_error(b) != 0) {
-        base_out_of_memory("a call-back");
-    }
+    INSIST(buf_error(b) == 0);
     return buf_str(b);
 }
 
@@ -130,14 +128,10 @@ void callbacks_disable_receiver(struct callbacks *c, const struct callbacks_deli
     }
     struct callbacks_off *o = mem_zalloc(sizeof *o);
     (void)format_disabled_receiver_key(&key, d->job, d->url);
-    if (o == NULL || (o->key = buf_take(&key)) == NULL) {
-        base_out_of_memory("a call-back");
-    }
+    o->key = buf_take(&key);
     o->revision = d->revision;
     list_init(&o->link);
-    if (map_add(&c->offs, str_of(o->key), o) != 0) {
-        base_out_of_memory("a call-back");
-    }
+    INSIST(map_add(&c->offs, str_of(o->key), o) == 0);
     list_push_back(&c->off_list, &o->link);
 }
 
@@ -157,7 +151,7 @@ void callbacks_delivery_save(struct callbacks_delivery *d)
 
     d->dirty = d->saving != NULL;
     if (d->saving == NULL) {
-        d->saving = scope_of(base_open(&n->scope, 1, NULL));
+        d->saving = scope_of(scope_open(&n->scope, 1, NULL));
         triggers_update_outbox(n, d->saving, d->run, JOB_OUTBOX_MARK, &d->entry, 1,
                                on_delivery_saved, d);
     }
@@ -172,8 +166,8 @@ void callbacks_delivery_free(struct callbacks_delivery *d)
         struct callbacks_delivery *next =
             LIST_ITEM(d->siblings.next, struct callbacks_delivery, siblings);
         (void)map_remove(&c->runs, ulid_key(&d->run));
-        if (next != d && map_add(&c->runs, ulid_key(&next->run), next) != 0) {
-            base_out_of_memory("a call-back");
+        if (next != d) {
+            INSIST(map_add(&c->runs, ulid_key(&next->run), next) == 0);
         }
     }
     share_give(&d->waiting);
@@ -222,9 +216,7 @@ void callbacks_schedule_delivery(struct callbacks *c, struct callbacks_delivery 
     if (due_us > sys_wall_us()) {
         list_push_back(&c->postponed, &d->link);
     }
-    if (heap_push(&c->due, &d->due, (uint64_t)due_us) != 0) {
-        base_out_of_memory("a call-back");
-    }
+    INSIST(heap_push(&c->due, &d->due, (uint64_t)due_us) == 0);
 }
 
 void callbacks_delivery_finish(struct callbacks *c, struct callbacks_delivery *d,
@@ -292,9 +284,7 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
         return NULL;
     }
     struct callbacks_delivery *d = mem_zalloc(sizeof *d);
-    if (d == NULL || (d->url = mem_strndup(url, strlen(url))) == NULL) {
-        base_out_of_memory("a call-back");
-    }
+    d->url = mem_strndup(url, strlen(url));
     (void)str_copy(d->job, sizeof d->job, str_of(run->job));
     if (waits &&
         (!admit_delivery(c, d, entry->at_us, source) || !evict_finished_delivery_if_full(c))) {
@@ -320,9 +310,9 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     if (first != NULL) {
         list_push_back(&first->siblings, &d->siblings);
     }
-    if (map_add(&c->ids, str_of(d->id), d) != 0 ||
-        (first == NULL && map_add(&c->runs, ulid_key(&d->run), d) != 0)) {
-        base_out_of_memory("a call-back");
+    INSIST(map_add(&c->ids, str_of(d->id), d) == 0);
+    if (first == NULL) {
+        INSIST(map_add(&c->runs, ulid_key(&d->run), d) == 0);
     }
     if (waits) {
         callbacks_schedule_delivery(c, d, entry->at_us != 0 ? entry->at_us : sys_wall_us());
@@ -393,9 +383,6 @@ void callbacks_list(struct node *n, struct str job, struct str state, size_t lim
     size_t len = 0;
     size_t pos = 0;
 
-    if (found == NULL) {
-        base_out_of_memory("a list of call-backs");
-    }
     while ((d = map_next(&c->ids, &pos)) != NULL) {
         if (run_filter_has_job(job, str_of(d->job)) &&
             (state.n == 0 || str_eqs(state, get_state_name(d->entry.state)))) {

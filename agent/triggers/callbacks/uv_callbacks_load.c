@@ -30,7 +30,7 @@ static struct trigger_callbacks *parse_receivers(const struct run *run, const st
     if (job == NULL) {
         return NULL;
     }
-    struct trigger_callbacks *list = base_new(sizeof *list, "a call-back");
+    struct trigger_callbacks *list = mem_zalloc(sizeof *list);
     list->n = 0;
     if (job->callbacks != NULL && callbacks_parse(job->callbacks, list, field, &e) != 0) {
         log_error("job '%s': %s: %s: no call-back is sent for its run", run->job, field,
@@ -115,7 +115,7 @@ static void add_receivers_to_outbox(struct callbacks *c, const struct run *run,
         set_outbox_entry_state(c, run->id, *entry, RUN_OUTBOX_DELIVERED);
         return;
     }
-    struct adding *x = base_open(&c->node->scope, sizeof *x, NULL);
+    struct adding *x = scope_open(&c->node->scope, sizeof *x, NULL);
     *x = (struct adding){ .c = c, .entry = *entry, .dropped = run->outbox.dropped };
     triggers_update_outbox(c->node, scope_of(x), run->id, JOB_OUTBOX_ADD, entries, len,
                            on_receivers_added, x);
@@ -216,9 +216,6 @@ static void restore_disabled_receivers(struct callbacks *c)
         mem_calloc(c->ids.len + 1, sizeof(struct callbacks_delivery *));
     size_t n = 0;
 
-    if (all == NULL) {
-        base_out_of_memory("cannot start the call-backs");
-    }
     LIST_EACH_SAFE (l, &c->over) {
         all[n++] = LIST_ITEM(l, struct callbacks_delivery, link);
         list_remove(l);
@@ -315,7 +312,7 @@ static bool is_entry_only_on_disk(const struct callbacks *c, const struct run *r
 static void queue_document_read(struct callbacks *c, const struct run *run, int64_t due_us,
                                 enum callbacks_source source)
 {
-    struct reading *x = base_open(&c->node->scope, sizeof *x, NULL);
+    struct reading *x = scope_open(&c->node->scope, sizeof *x, NULL);
 
     x->c = c;
     x->id = run->id;

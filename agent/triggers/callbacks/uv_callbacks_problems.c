@@ -139,7 +139,7 @@ void callbacks_report_failing_receivers(struct node *n, const struct problem_sin
 {
     const struct map *all = &n->callbacks->ids;
     const size_t size = sizeof(struct callbacks_delivery *);
-    const struct callbacks_delivery **tried = base_new((all->len + 1) * size, "call-backs");
+    const struct callbacks_delivery **tried = mem_zalloc((all->len + 1) * size);
     const struct callbacks_delivery *d;
     const struct callbacks_loss *losses = n->callbacks->losses;
     bool is_covered[CALLBACKS_LOSSES_MAX] = { false }; /* by the entry of a refusing receiver */

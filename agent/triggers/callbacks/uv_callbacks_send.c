@@ -230,9 +230,6 @@ static void send_request(void *arg)
     to.tls = f->url.tls ? c->tls : NULL;
     struct http_call *call =
         http_call_new(c->http, &to, "POST", target, CALLBACKS_ANSWER_MAX, &events);
-    if (call == NULL) {
-        base_out_of_memory("a call-back");
-    }
     http_call_header(call, "Idempotency-Key", f->body->id);
     http_call_header(call, "webhook-id", f->body->id);
     http_call_headerf(call, "webhook-timestamp", "%lld", (long long)now_s);
@@ -329,10 +326,10 @@ static void prepare_request(struct callbacks_request *f, struct str message)
 void callbacks_send_chat(struct node *n, struct scope *scope, const struct trigger_callback *to,
                          struct str text, callbacks_sent_fn *fn, void *arg)
 {
-    struct callbacks_request *f = base_open(scope, sizeof *f, wipe_request_url);
+    struct callbacks_request *f = scope_open(scope, sizeof *f, wipe_request_url);
 
     *f = (struct callbacks_request){ .c = n->callbacks, .fn = fn, .arg = arg, .to = *to };
-    f->body = base_alloc(scope_of(f), sizeof *f->body, free_request_body);
+    f->body = scope_alloc(scope_of(f), sizeof *f->body, free_request_body);
     (void)snprintf(f->body->id, sizeof f->body->id, "%016llx",
                    (unsigned long long)sys_random_u64());
     prepare_request(f, text);
@@ -386,7 +383,7 @@ static void on_record_read(void *arg, int status, const struct run *run, const s
         finish_delivery_attempt(f, false, "its run could not be read from the store");
         return;
     }
-    f->body = base_alloc(scope_of(f), sizeof *f->body, free_request_body);
+    f->body = scope_alloc(scope_of(f), sizeof *f->body, free_request_body);
     f->body->run = *run;
     (void)callbacks_format_webhook_id(f->d, f->body->id);
     if (run->attempt == f->d->entry.attempt) {
@@ -411,7 +408,7 @@ static unsigned count_requests_to_host(const struct callbacks *c, uint64_t place
 
 static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
 {
-    struct callbacks_request *f = base_open(&c->node->scope, sizeof *f, wipe_request_url);
+    struct callbacks_request *f = scope_open(&c->node->scope, sizeof *f, wipe_request_url);
 
     f->c = c;
     f->d = d;

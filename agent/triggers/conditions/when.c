@@ -496,11 +496,6 @@ int trigger_compile_condition(struct str text, const char *const *names, struct 
     /* The first half of `copy` holds the source text. The second holds the unquoted strings and
      * NUL-terminated numbers, which need no more space than the source. */
     char *copy = mem_zalloc(2 * (text.n + 1));
-    if (w == NULL || copy == NULL) {
-        mem_free(w);
-        mem_free(copy);
-        return err_say(e, -ENOMEM, "no memory for a condition");
-    }
     memcpy(copy, text.p, text.n);
     w->text = copy;
     w->headers = NONE;
@@ -520,8 +515,7 @@ int trigger_compile_condition(struct str text, const char *const *names, struct 
         return p.rc;
     }
     /* Shrink to the nodes in use: there are many conditions, and most are short. */
-    struct trigger_when *fit = mem_realloc(w, sizeof *w + w->n * sizeof w->nodes[0]);
-    *ret = fit != NULL ? fit : w;
+    *ret = mem_realloc(w, sizeof *w + w->n * sizeof w->nodes[0]);
     return 0;
 }
 

@@ -66,8 +66,8 @@ void trigger_release_indexes(struct trigger_when_work *work);
 #define AUTO_WHEN_WORK __attribute__((cleanup(trigger_release_indexes)))
 
 /* Compiles a condition; text is copied. names is the NULL-terminated list of variables that may
- * begin a path, and JSON pointers refer to the first. Returns 0, -EINVAL (e has the reason and the
- * column) or -ENOMEM. */
+ * begin a path, and JSON pointers refer to the first. Returns 0 or -EINVAL (e has the reason and
+ * the column). */
 int trigger_compile_condition(struct str text, const char *const *names, struct trigger_when **ret,
                               struct err *e);
 struct trigger_when *trigger_free_condition(

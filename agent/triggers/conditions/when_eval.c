@@ -42,8 +42,8 @@ static const struct json *find_member(struct trigger_when_eval *ev, const struct
     const struct json *m = parent->child;
 
     for (size_t i = 0; m != NULL && ev->work->budget >= 0; i++, m = m->next) {
-        if (i == WALKED_MAX && parent->count > 2 * WALKED_MAX &&
-            (index = trigger_get_index(ev->work, parent)) != NULL) {
+        if (i == WALKED_MAX && parent->count > 2 * WALKED_MAX) {
+            index = trigger_get_index(ev->work, parent);
             break;
         }
         if (is_wanted_member(ev, parent, m, wanted)) {

@@ -4,6 +4,7 @@
  * the hashes, and compares only the members whose hash is equal.
  */
 #include "agent/triggers/conditions/when_internal.h"
+#include "common/insist.h"
 #include "common/mem.h"
 
 enum {
@@ -84,16 +85,14 @@ const struct trigger_when_index *trigger_get_index(struct trigger_when_work *wor
     int64_t uncharged = 0; /* the build happens once, and costs less than parsing the JSON did */
     size_t i = 0;
 
-    if (x != NULL || (x = mem_alloc(sizeof *x + parent->count * sizeof x->hashes[0])) == NULL) {
+    if (x != NULL) {
         return x;
     }
+    x = mem_alloc(sizeof *x + parent->count * sizeof x->hashes[0]);
     x->parent = parent;
     x->members = mem_alloc(parent->count * sizeof(void *));
-    if (x->members == NULL ||
-        map_add(&work->indexes, (struct str){ (const char *)&x->parent, sizeof(void *) }, x) != 0) {
-        mem_free(x->members);
-        return mem_free(x);
-    }
+    INSIST(map_add(&work->indexes, (struct str){ (const char *)&x->parent, sizeof(void *) }, x) ==
+           0);
     JSON_EACH (m, parent) {
         x->hashes[i] = parent->type == JSON_OBJECT ? (struct hashes){ hash_text(m->key), NO_HASH }
                                                    : hash_value(m, &uncharged);

@@ -94,7 +94,7 @@ bool trigger_search_text(struct str text, struct str wanted, int64_t *budget);
 /* ---- indexes (when_index.c) ---- */
 
 struct trigger_when_index;
-/* Returns the index of an array or object, which is built at the first call. NULL: no memory. */
+/* Returns the index of an array or object, which is built at the first call. */
 const struct trigger_when_index *trigger_get_index(struct trigger_when_work *work,
                                                    const struct json *parent);
 const struct json *trigger_get_indexed_member(const struct trigger_when_index *x, size_t i);

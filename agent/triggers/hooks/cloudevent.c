@@ -114,9 +114,6 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
                        TRIGGER_EVENT_TEXT_MAX);
     }
     char *text = mem_zalloc(name.n + value.n + 2);
-    if (text == NULL) {
-        return -ENOMEM;
-    }
     memcpy(text, name.p, name.n);
     if (value.n != 0) {
         memcpy(text + name.n + 1, value.p, value.n);
@@ -129,11 +126,10 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
     return 0;
 }
 
-static int init_event(struct trigger_cloudevent *ev)
+static void init_event(struct trigger_cloudevent *ev)
 {
     *ev = (struct trigger_cloudevent){ .data = BUF_INIT(DATA_MAX) };
     ev->attributes = mem_calloc(TRIGGER_EVENT_ATTRIBUTES_MAX, sizeof *ev->attributes);
-    return ev->attributes == NULL ? -ENOMEM : 0;
 }
 
 static int check_required_attributes(const struct trigger_cloudevent *ev, struct err *e)
@@ -192,9 +188,6 @@ static int add_attribute_from_header(struct trigger_cloudevent *ev, struct str n
     bool latin = !str_is_utf8(value);
     uint8_t byte = 0;
 
-    if (quoted == NULL) {
-        return -ENOMEM;
-    }
     value = unquote_value(value, quoted);
     for (size_t i = 0; i < value.n; i++) {
         unsigned char c = (unsigned char)value.p[i];
@@ -208,7 +201,7 @@ static int add_attribute_from_header(struct trigger_cloudevent *ev, struct str n
             (void)buf_addc(&plain, (char)c);
         }
     }
-    return buf_error(&plain) != 0 ? -ENOMEM : attribute_add(ev, name, buf_str(&plain), e);
+    return attribute_add(ev, name, buf_str(&plain), e);
 }
 
 /* A request without ce-specversion may be a structured event with the wrong Content-Type. If so,
@@ -235,7 +228,8 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
                                struct trigger_cloudevent *ret, struct err *e)
 {
     struct trigger_cloudevent ev;
-    int rc = init_event(&ev);
+    init_event(&ev);
+    int rc = 0;
 
     for (size_t i = 0; rc == 0 && i < n; i++) {
         /* one byte extra, to detect a name that is too long */
@@ -261,7 +255,7 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
     }
     if (rc != 0) {
         trigger_event_release(&ev);
-        return rc == -ENOMEM ? err_set(e, rc, "cannot read the event") : rc;
+        return rc;
     }
     *ret = ev;
     return 0;
@@ -320,8 +314,9 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
     if (v->type != JSON_OBJECT) {
         return err_say(e, -EINVAL, "an event must be an object, not %s", json_type_name(v->type));
     }
-    rc = init_event(&ev);
-    if (rc == 0 && json_str(json_get(v, "datacontenttype"), &type)) {
+    init_event(&ev);
+    rc = 0;
+    if (json_str(json_get(v, "datacontenttype"), &type)) {
         rc = attribute_add(&ev, STR("datacontenttype"), type, e);
     }
     for (const struct json *m = v->child; rc == 0 && m != NULL; m = m->next) {

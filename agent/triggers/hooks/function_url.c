@@ -347,8 +347,8 @@ int trigger_url_hash_credentials(const struct trigger_url_args *a, struct buf *o
     for (size_t i = 0; i < a->req->headers_len; i++) {
         const struct http1_header *h = &a->req->headers[i];
         const bool counts = is_credential_header(a, lowercase_text(h->name, &line));
-        if (buf_addf(&line, ":%.*s", STR_ARG(h->value)) != 0 ||
-            (counts && digest_of(DIGEST_SHA256, line.data, line.len, &credentials[len++]) != 0)) {
+        (void)buf_addf(&line, ":%.*s", STR_ARG(h->value));
+        if (counts && digest_of(DIGEST_SHA256, line.data, line.len, &credentials[len++]) != 0) {
             return -ENOMEM;
         }
     }
@@ -526,9 +526,6 @@ int trigger_url_build_response(struct str result, struct str hook_path,
     *ret = (struct trigger_url_response){ .status = 200,
                                           .headers = BUF_INIT(TRIGGER_URL_HEADERS_MAX),
                                           .body = BUF_INIT(SIZE_MAX / 2) };
-    if (parsed == -ENOMEM) {
-        return parsed;
-    }
     const struct json *o = parsed == 0 ? json_root(doc) : NULL;
     if (o != NULL && o->type == JSON_OBJECT && found != NULL) {
         const int rc = read_status_and_headers(o, hook_path, ret, e);

@@ -212,9 +212,7 @@ static int verify_form_payload_field(struct scheme *s, struct str secret, struct
 {
     AUTO_BUF struct buf payload = BUF_INIT(req->body.n + 1);
 
-    if (form_get_field(req->body, "payload", &payload) == -ENOMEM) {
-        return err_set(e, -ENOMEM, "cannot check the request's signature");
-    }
+    (void)form_get_field(req->body, "payload", &payload);
     s->pieces[0] = buf_str(&payload);
     return check_hmac_signature(s, secret, value, e);
 }
@@ -320,9 +318,6 @@ static int check_ed25519(const struct scheme *s, struct str secret, struct str h
         }
         for (size_t i = 0; tried == 0 && i < s->chunks_len; i++) {
             buf_addstr(&content, s->pieces[i]);
-        }
-        if (buf_error(&content) != 0) {
-            return err_set(e, -ENOMEM, "cannot check the request's signature");
         }
         tried++;
         ok = ed25519_matches(secret, str_slice(one, 4, one.n), buf_str(&content));

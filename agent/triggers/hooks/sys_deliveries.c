@@ -55,9 +55,6 @@ int trigger_deliveries_open(const char *dir, struct deliveries_db **ret, struct 
     };
     struct deliveries_db *db = mem_zalloc(sizeof *db);
 
-    if (db == NULL) {
-        return err_set(e, -ENOMEM, "cannot open the database of received web hooks");
-    }
     db->db = (struct sys_sqlite){
         .name = "deliveries.db", .sql = statements, .st = db->st, .len = ST_COUNT_
     };
@@ -148,9 +145,9 @@ static int trim_deliveries_to_limit(struct deliveries_db *db, struct usage *v, s
 {
     AUTO_MEM uint64_t *held = mem_calloc(tenants, sizeof *held);
     uint64_t used = 0;
-    int rc = held != NULL ? 0 : -ENOMEM;
+    int rc = 0;
 
-    for (size_t i = 0; rc == 0 && i < len; i++) {
+    for (size_t i = 0; i < len; i++) {
         held[v[i].tenant] += v[i].amount[pool];
         used += v[i].amount[pool];
     }

@@ -22,9 +22,7 @@ struct str triggers_make_delivery_key(char dst[JOB_STORE_KEY_MAX + 1], const cha
     char hex[DIGEST_TEXT_CAP];
     struct digest d;
 
-    if (digest_of(DIGEST_SHA256, id.p, id.n, &d) != 0) {
-        base_out_of_memory("a hook");
-    }
+    INSIST(digest_of(DIGEST_SHA256, id.p, id.n, &d) == 0);
     digest_hex(&d, hex);
     (void)snprintf(dst, JOB_STORE_KEY_MAX + 1, "%s:%.*s:%s:%.32s", kind, STR_ARG(job), name, hex);
     return str_of(dst);
@@ -105,9 +103,7 @@ static void submit_run(struct arrival *a)
         a->event != NULL ? STR("") : trigger_hook_get_header(&req, "Content-Disposition"),
         &s.cause.payload);
     a->runs++;
-    if (buf_error(&a->known) != 0) {
-        base_out_of_memory("a hook");
-    }
+    INSIST(buf_error(&a->known) == 0);
     if (a->known.len != 0) {
         s.idempotency_key =
             triggers_make_delivery_key(key, "hook", s.job, a->delivery->hook, buf_str(&a->known));
@@ -134,7 +130,7 @@ void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in,
         return;
     }
     struct query *q = query_new(n, NULL, arg);
-    struct arrival *a = base_alloc(scope_of(q), sizeof *a, free_incoming_delivery);
+    struct arrival *a = scope_alloc(scope_of(q), sizeof *a, free_incoming_delivery);
     uint8_t hash[32];
 
     a->query = q;
@@ -144,9 +140,6 @@ void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in,
     a->document = mem_strndup(in->document.n != 0 ? in->document.p : "", in->document.n);
     a->headers = http1_headers_dup(in->headers, in->headers_len);
     a->event = in->event.n != 0 ? mem_strndup(in->event.p, in->event.n) : NULL;
-    if (a->document == NULL || a->headers == NULL || (in->event.n != 0 && a->event == NULL)) {
-        base_out_of_memory("a hook");
-    }
     buf_init(&a->known, in->known.id.n + in->known.beside.n + in->identity.n + 1024);
     if (in->known.id.n != 0) {
         (void)buf_addstr(&a->known, in->known.id);

@@ -75,9 +75,6 @@ static char *copy_text(struct str s)
 {
     char *p = mem_strndup(s.n != 0 ? s.p : "", s.n);
 
-    if (p == NULL) {
-        base_out_of_memory("a web hook");
-    }
     return p;
 }
 
@@ -125,7 +122,7 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
     struct str behind = str_slice(
         call->client.n != 0 ? call->client : trigger_hook_get_header(&req, "X-Forwarded-For"), 0,
         60);
-    struct delivery *d = base_new(sizeof *d, "a web hook");
+    struct delivery *d = mem_zalloc(sizeof *d);
 
     list_init(&d->link);
     buf_init(&d->headers, HEADERS_MAX);
@@ -171,7 +168,7 @@ void triggers_prepare_redelivery(struct node *n, struct delivery *d)
 
 struct delivery *triggers_delivery_from_row(const struct delivery_row *r)
 {
-    struct delivery *d = base_new(sizeof *d, "a web hook");
+    struct delivery *d = mem_zalloc(sizeof *d);
 
     list_init(&d->link);
     buf_init(&d->headers, r->headers.n + 1);
@@ -185,9 +182,8 @@ struct delivery *triggers_delivery_from_row(const struct delivery_row *r)
     (void)str_copy(d->detail, sizeof d->detail, r->detail);
     (void)buf_addstr(&d->headers, r->headers);
     (void)buf_addstr(&d->query, r->query);
-    if (buf_error(&d->headers) != 0 || buf_error(&d->query) != 0) {
-        base_out_of_memory("a web hook");
-    }
+    INSIST(buf_error(&d->headers) == 0);
+    INSIST(buf_error(&d->query) == 0);
     d->body = copy_text(r->body);
     point_row_at_delivery_buffers(d, r->body.n);
     return d;
@@ -283,8 +279,8 @@ static void flush_deliveries(void *arg)
     struct deliveries *x = arg;
 
     while (!list_empty(&x->waiting)) {
-        struct writing *w = base_open(scope_of(x), sizeof *w, NULL);
-        struct write_job *job = base_alloc(scope_of(w), sizeof *job, free_write_task);
+        struct writing *w = scope_open(scope_of(x), sizeof *w, NULL);
+        struct write_job *job = scope_alloc(scope_of(w), sizeof *job, free_write_task);
         *w = (struct writing){ x, job };
         job->db = x->db;
         buf_init(&job->tenants, TENANTS_BYTES_MAX);
@@ -373,8 +369,8 @@ void triggers_deliveries_delete(struct node *n, const struct run *run)
         return;
     }
     flush_deliveries(x);
-    struct deleting *d = base_open(scope_of(x), sizeof *d, NULL);
-    d->job = base_alloc(scope_of(d), sizeof *d->job, NULL);
+    struct deleting *d = scope_open(scope_of(x), sizeof *d, NULL);
+    d->job = scope_alloc(scope_of(d), sizeof *d->job, NULL);
     d->job->db = x->db;
     ulid_format(run->id, d->job->run);
     SCOPE_WORK_IN(&x->queue, &d->job, delete_rows, on_rows_deleted, d);
@@ -462,10 +458,10 @@ static void on_rows_read(void *arg)
 
 static struct reading *create_read_request(struct deliveries *x, struct query *q)
 {
-    struct reading *r = base_open(scope_of(x), sizeof *r, NULL);
+    struct reading *r = scope_open(scope_of(x), sizeof *r, NULL);
 
     r->query = q;
-    r->job = base_alloc(scope_of(r), sizeof *r->job, free_read_task);
+    r->job = scope_alloc(scope_of(r), sizeof *r->job, free_read_task);
     r->job->db = x->db;
     buf_init(&r->job->text, QUERY_TEXT_MAX);
     json_w_init(&r->job->w, &r->job->text, false);
@@ -521,7 +517,7 @@ static void close_delivery_database(void *p)
 
 struct deliveries *triggers_open_delivery_log(struct node *n)
 {
-    struct deliveries *x = base_open(&n->scope, sizeof *x, close_delivery_database);
+    struct deliveries *x = scope_open(&n->scope, sizeof *x, close_delivery_database);
     char dir[SETTINGS_PATH_MAX + 16];
     struct err e = { 0 };
 

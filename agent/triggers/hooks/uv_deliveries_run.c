@@ -145,7 +145,7 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
         read_next_run(a);
         return;
     }
-    a->job = base_alloc(scope_of(a), sizeof *a->job, free_payload_read_task);
+    a->job = scope_alloc(scope_of(a), sizeof *a->job, free_payload_read_task);
     *a->job = (struct payload_job){
         .dirs = a->node->dirs, .id = run->id, .delivery = d, .is_wrapped = is_wrapped
     };
@@ -172,7 +172,7 @@ void triggers_log_delivery_of_adopted_run(struct node *n, const struct run *run)
         return;
     }
     if (a == NULL) {
-        a = n->triggers->adopting = base_open(&n->scope, sizeof *a, NULL);
+        a = n->triggers->adopting = scope_open(&n->scope, sizeof *a, NULL);
         a->node = n;
         a->ids[a->len++] = run->id;
         read_next_run(a);

@@ -157,8 +157,8 @@ static struct spending *get_tenant_eval_budget(struct events *x, const char *job
         while (x->last_spending < len && strcmp(all[x->last_spending].prefix, first.prefix) != 0) {
             x->last_spending++;
         }
-        if (x->last_spending == len && buf_add(&x->spent, &first, sizeof first) != 0) {
-            base_out_of_memory("an event");
+        if (x->last_spending == len) {
+            INSIST(buf_add(&x->spent, &first, sizeof first) == 0);
         }
     }
     return (struct spending *)(void *)x->spent.data + x->last_spending;
@@ -242,9 +242,7 @@ static void submit_event_run(struct events *x, struct str job, const struct trig
     (void)buf_adds(&name, trigger_event_get_attribute(ev, "source"));
     (void)buf_addc(&name, '\n');
     (void)buf_adds(&name, trigger_event_get_attribute(ev, "id"));
-    if (buf_error(&document) != 0) {
-        base_out_of_memory("an event");
-    }
+    INSIST(buf_error(&document) == 0);
     struct runs_submit_args s = { .job = job,
                                   .caller = *x->caller,
                                   .document = buf_str(&document),
@@ -314,7 +312,7 @@ void triggers_receive_events(struct node *n, const struct caller *caller, struct
         query_refuse(q, ANSWER_STARTING, "this node reaches fewer than half of the nodes");
         return;
     }
-    struct events *x = base_alloc(scope_of(q), sizeof *x, free_event_request);
+    struct events *x = scope_alloc(scope_of(q), sizeof *x, free_event_request);
     x->node = n;
     x->query = q;
     x->wanted = wanted;

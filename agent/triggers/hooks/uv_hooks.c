@@ -344,9 +344,7 @@ static void build_function_url_event(struct node *n, const struct trigger_hook *
         (void)buf_addstr(&query, d->row.query);
     }
     buf_wipe(&secret);
-    if (buf_error(&query) != 0) {
-        base_out_of_memory("a hook");
-    }
+    INSIST(buf_error(&query) == 0);
     const struct trigger_url_args args = { .req = req,
                                            .with_secrets = h->rule.kind == TRIGGER_HOOK_NONE,
                                            .method = call->method,
@@ -373,10 +371,9 @@ static void write_dedup_key(const struct trigger_hook *h, const struct triggers_
                                            .path = call->path,
                                            .query = call->query };
 
-    if ((trigger_is_function_url(&h->common) ||
-         (is_open && trigger_get_reply_wait_ms(&h->common) != 0)) &&
-        trigger_url_hash_credentials(&args, out) != 0) {
-        base_out_of_memory("a hook");
+    if (trigger_is_function_url(&h->common) ||
+        (is_open && trigger_get_reply_wait_ms(&h->common) != 0)) {
+        INSIST(trigger_url_hash_credentials(&args, out) == 0);
     }
 }
 
@@ -404,9 +401,6 @@ static uint64_t extract_id_and_size(const struct trigger_options *o, const struc
         return 0;
     }
     const int rc = o->id_from != NULL ? trigger_payload_read_id(payload, o->id_from, id) : 0;
-    if (rc == -ENOMEM) {
-        base_out_of_memory("a hook");
-    }
     if (rc != 0) {
         buf_reset(id);
         append_delivery_detail(d, rc == -ENOENT ? "id_from finds no id in the body"
@@ -465,9 +459,7 @@ static void accept_hook(struct node *n, const struct trigger_hook *h,
     if (trigger_is_function_url(&h->common)) {
         build_function_url_event(n, h, call, &req, d, &event);
     }
-    if (buf_error(&document) == -ENOMEM || buf_error(&event) != 0) {
-        base_out_of_memory("a hook");
-    }
+    INSIST(buf_error(&event) == 0);
     struct triggers_arrival arrival = {
         .delivery = d,
         .document = buf_str(&document),

@@ -1,6 +1,5 @@
 #include "agent/triggers/pipelines/pipeline.h"
 
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -146,7 +145,7 @@ static void fill_step_from_run(struct pipeline_step *s, const struct run *run, b
     }
 }
 
-int pipeline_add_run_record(struct pipeline_view *v, const struct run *run, uint32_t from)
+void pipeline_add_run_record(struct pipeline_view *v, const struct run *run, uint32_t from)
 {
     const struct pipeline_step *known = pipeline_find_step_by_run_id(v, run->id);
     const bool is_from_owner = run_owner(run) == from;
@@ -159,23 +158,18 @@ int pipeline_add_run_record(struct pipeline_view *v, const struct run *run, uint
         if (owner_decides ? is_from_owner : job_replica_cmp(run, &known->run) > 0) {
             fill_step_from_run(&v->steps[known - v->steps], run, is_from_owner);
         }
-        return 0;
+        return;
     }
     if (v->len >= PIPELINE_STEPS_MAX && !ulid_eq(run->id, v->id)) {
         v->is_over_limit = true;
-        return 0;
+        return;
     }
     if (v->len == v->cap) {
         const size_t cap = v->cap == 0 ? 4 : 2 * v->cap;
-        struct pipeline_step *steps = mem_realloc(v->steps, cap * sizeof *steps);
-        if (steps == NULL) {
-            return -ENOMEM;
-        }
-        v->steps = steps;
+        v->steps = mem_realloc(v->steps, cap * sizeof *v->steps);
         v->cap = cap;
     }
     fill_step_from_run(&v->steps[v->len++], run, is_from_owner);
-    return 0;
 }
 
 void pipeline_free_steps(struct pipeline_view *v)

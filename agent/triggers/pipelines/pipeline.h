@@ -63,8 +63,8 @@ struct pipeline_view {
     enum run_state state;   /* as users see it: running, succeeded, failed or cancelled */
 };
 
-/* Adds a record that the node with id `from` has, unless the view has a better record. -ENOMEM. */
-int pipeline_add_run_record(struct pipeline_view *v, const struct run *run, uint32_t from);
+/* Adds a record that the node with id `from` has, unless the view has a better record. */
+void pipeline_add_run_record(struct pipeline_view *v, const struct run *run, uint32_t from);
 void pipeline_compute_state(struct pipeline_view *v);
 void pipeline_free_steps(struct pipeline_view *v);
 

@@ -169,7 +169,7 @@ static void send_waiting_commands(void *arg)
 struct pipelines_commands *pipelines_create_command_queue(struct node *n, struct scope *scope,
                                                           pipelines_result_fn *fn, void *arg)
 {
-    struct pipelines_commands *all = base_open(scope, sizeof *all, NULL);
+    struct pipelines_commands *all = scope_open(scope, sizeof *all, NULL);
 
     *all = (struct pipelines_commands){ .node = n, .fn = fn, .arg = arg };
     list_init(&all->waiting);
@@ -180,7 +180,7 @@ struct pipelines_commands *pipelines_create_command_queue(struct node *n, struct
 void pipelines_add_command(struct pipelines_commands *all, uint32_t to,
                            const struct pipelines_command *command)
 {
-    struct sending *s = base_alloc(scope_of(all), sizeof *s, NULL);
+    struct sending *s = scope_alloc(scope_of(all), sizeof *s, NULL);
 
     *s = (struct sending){ .all = all, .to = to, .command = *command };
     list_push_back(&all->waiting, &s->link);

@@ -257,7 +257,7 @@ static void on_command_timeout(void *arg)
 
 static void request_pipeline_state_change(struct control *x)
 {
-    x->wait = base_scope(scope_of(x));
+    x->wait = scope_new(scope_of(x));
     scope_timer_start(x->wait, &x->deadline, STORE_MS, 0, on_command_timeout, x);
     pipelines_watch_stored_state(x->node, x->wait, x->command.run, on_pipeline_state_stored, x);
     if (x->command.verb == PIPELINES_CANCEL) {
@@ -325,7 +325,7 @@ static void detach_request_callbacks(void *arg)
 
 void pipelines_serve_command(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct control *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct control *x = scope_alloc(scope_of(q), sizeof *x, NULL);
     const struct pipelines_command *c = &x->command;
 
     x->node = n;

@@ -110,7 +110,7 @@ static void read_pipeline(void *arg)
 
     scope_timer_stop(&r->poll);
     (void)scope_end(r->reading);
-    r->reading = base_scope(scope_of(r));
+    r->reading = scope_new(scope_of(r));
     pipelines_read_steps_and_state(r->node, r->reading, r->command.run, on_pipeline_read, r);
 }
 
@@ -142,7 +142,7 @@ static void end_request(void *arg)
 static void begin_request(struct query *q, const struct pipelines_command *command,
                           uint64_t wait_ms)
 {
-    struct request *r = base_open(scope_of(q), sizeof *r, NULL);
+    struct request *r = scope_open(scope_of(q), sizeof *r, NULL);
 
     r->node = q->node;
     r->query = q;

@@ -76,11 +76,11 @@ static struct tracker *ensure_tracker(struct node *n, struct ulid root)
     struct tracker *t = find_tracker(n, root);
 
     if (t == NULL) {
-        t = base_open(&n->scope, sizeof *t, NULL);
+        t = scope_open(&n->scope, sizeof *t, NULL);
         t->node = n;
         t->root = root;
         list_init(&t->link);
-        base_asked(map_add(&get_pipelines_state(n)->trackers, ulid_key(&t->root), t));
+        INSIST(map_add(&get_pipelines_state(n)->trackers, ulid_key(&t->root), t) == 0);
     }
     return t;
 }
@@ -264,7 +264,7 @@ static void await_replicas(void *arg, const struct pipelines_result *result)
         end_pipeline_check(t, false);
         return;
     }
-    struct ulid *ids = base_alloc(t->check, t->view->len * sizeof *ids, NULL);
+    struct ulid *ids = scope_alloc(t->check, t->view->len * sizeof *ids, NULL);
     for (size_t i = 0; i < t->view->len; i++) {
         ids[i] = t->view->steps[i].run.id;
     }
@@ -405,7 +405,7 @@ static void begin_due_pipeline_checks(void *arg)
         } else {
             scope_timer_stop(&t->again);
             t->is_changed = t->may_have_needless_steps = false;
-            t->check = base_scope(scope_of(t));
+            t->check = scope_new(scope_of(t));
             p->checks++;
             pipelines_read_steps_and_state(n, t->check, t->root, on_pipeline_read, t);
         }
@@ -536,7 +536,7 @@ void pipelines_defer_completion(struct node *n, struct scope *scope, struct ulid
     struct tracker *t = ensure_tracker(n, root);
 
     t->holds++;
-    scope_hook_add(scope, base_alloc(scope, sizeof(struct scope_hook), NULL), allow_pipeline_end,
+    scope_hook_add(scope, scope_alloc(scope, sizeof(struct scope_hook), NULL), allow_pipeline_end,
                    t);
 }
 
@@ -548,7 +548,7 @@ static void unlink_observer(void *arg)
 void pipelines_watch_stored_state(struct node *n, struct scope *scope, struct ulid root,
                                   scope_fn *fn, void *arg)
 {
-    struct observer *o = base_alloc(scope, sizeof *o, NULL);
+    struct observer *o = scope_alloc(scope, sizeof *o, NULL);
 
     *o = (struct observer){ .root = root, .fn = fn, .arg = arg };
     list_push_back(&get_pipelines_state(n)->observers, &o->link);
@@ -600,16 +600,14 @@ static void free_tracker_map(void *p)
 
 static int start_pipeline_tracking(struct node *n, struct err *e)
 {
-    struct pipelines *p = base_alloc(&n->scope, sizeof *p, free_tracker_map);
+    struct pipelines *p = scope_alloc(&n->scope, sizeof *p, free_tracker_map);
 
     map_init(&p->trackers, INT32_MAX, n->id32, n->started_ms);
     list_init(&p->due);
     list_init(&p->observers);
     n->triggers->pipelines = p;
     n->triggers->is_loading_pipelines = true;
-    if (watch_run(n, NULL, on_run_changed, n) == NULL) {
-        base_out_of_memory("the watch of pipelines");
-    }
+    INSIST(watch_run(n, NULL, on_run_changed, n) != NULL);
     return 0;
 }
 

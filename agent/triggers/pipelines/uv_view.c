@@ -22,13 +22,6 @@ struct reading {
     size_t former_len; /* view.len after the round before; SIZE_MAX in the first round */
 };
 
-static void add_run_to_view(struct reading *x, const struct run *run, uint32_t from)
-{
-    if (pipeline_add_run_record(&x->view, run, from) != 0) {
-        base_out_of_memory("the steps of a pipeline");
-    }
-}
-
 static bool executes_attempt_of_pipeline(const struct node *n, struct ulid root)
 {
     struct executor_attempt attempt;
@@ -91,7 +84,7 @@ static bool add_page_to_view(void *arg, const struct cluster_reply *reply)
         if (run_from_json(v, &run, NULL) != 0 || !ulid_eq(run_get_pipeline(&run), x->view.id)) {
             return false;
         }
-        add_run_to_view(x, &run, reply->id);
+        pipeline_add_run_record(&x->view, &run, reply->id);
     }
     if (json_count(page, "next") != 0) {
         write_page_request(x, json_count(page, "next"), reply->follow_up);
@@ -117,7 +110,7 @@ static void on_stored_steps_read(void *arg, int status, const struct run *runs, 
     for (size_t i = 0; status == 0 && i < len; i++) {
         struct run run = runs[i];
         runs_refresh_record(x->node, &run);
-        add_run_to_view(x, &run, self);
+        pipeline_add_run_record(&x->view, &run, self);
         is_local = is_local && run.owner == 0 && run_owner(&run) == self;
     }
     x->view.is_exhaustive = status == 0;
@@ -145,7 +138,7 @@ static void free_pipeline_view(void *p)
 void pipelines_read_steps_and_state(struct node *n, struct scope *scope, struct ulid root,
                                     pipelines_view_fn *fn, void *arg)
 {
-    struct reading *x = base_open(scope, sizeof *x, free_pipeline_view);
+    struct reading *x = scope_open(scope, sizeof *x, free_pipeline_view);
 
     *x = (struct reading){
         .view.id = root, .node = n, .fn = fn, .arg = arg, .former_len = SIZE_MAX
@@ -195,7 +188,7 @@ void pipelines_serve_steps(struct node *n, struct query *q, struct str from, str
         query_refuse(q, ANSWER_BAD_JSON, "root: must be a run's id");
         return;
     }
-    struct serving *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct serving *x = scope_alloc(scope_of(q), sizeof *x, NULL);
     *x = (struct serving){ q, json_count(json_root(doc), "first") };
     base_asked(job_store_read_steps(n->store, scope_of(q), q->id, send_page_of_steps, x));
 }

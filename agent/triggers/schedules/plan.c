@@ -70,20 +70,16 @@ static int64_t add_ms_saturating(int64_t t, uint64_t ms)
     return ckd_add(&r, t, (int64_t)(ms * 1000)) ? INT64_MAX : r;
 }
 
-int trigger_plan_new(const struct trigger_plan_config *cfg, struct trigger_plan **ret)
+struct trigger_plan *trigger_plan_new(const struct trigger_plan_config *cfg)
 {
     struct trigger_plan *p = mem_zalloc(sizeof *p + cfg->members_max * sizeof p->members[0]);
 
-    if (p == NULL) {
-        return -ENOMEM;
-    }
     p->cfg = *cfg;
     map_init(&p->jobs, cfg->max, cfg->k0, cfg->k1);
     /* Leave extra capacity: a job's new schedules are added before its old ones are removed. */
     heap_init(&p->heap, cfg->max + TRIGGER_PER_JOB_MAX);
     list_init(&p->all);
-    *ret = p;
-    return 0;
+    return p;
 }
 
 static void job_free(struct trigger_plan *p, struct plan_job *j)
@@ -530,13 +526,13 @@ static void init_planned_schedule(const struct trigger_plan *p, struct plan_job 
     e->hash = trigger_hash_schedule_name(str_of(j->name), str_of(s->common.id));
 }
 
-/* Creates a job and its entries, without planning them. Returns 0 or -ENOMEM. */
+/* Creates a job and its entries, without planning them. */
 static int job_new(struct trigger_plan *p, struct str job, struct trigger_set *set,
                    const struct trigger_zone *const *zones, struct plan_job **ret)
 {
     size_t n = set->schedules_len;
     struct plan_job *j = mem_zalloc(sizeof *j + n * sizeof j->entries[0]);
-    int rc = j == NULL ? -ENOMEM : str_copy(j->name, sizeof j->name, job);
+    int rc = str_copy(j->name, sizeof j->name, job);
 
     if (rc != 0) {
         mem_free(j);

@@ -42,9 +42,6 @@ static int unpack_builtin_zones(char **ret, size_t *ret_n)
         return -EBADMSG;
     }
     char *all = mem_alloc((size_t)n);
-    if (all == NULL) {
-        return -ENOMEM;
-    }
     size_t got = ZSTD_decompress(all, (size_t)n, zoneinfo_pack, zoneinfo_pack_len);
     if (ZSTD_isError(got) || got != n) {
         mem_free(all);
@@ -235,9 +232,6 @@ int trigger_zone_find(struct str name, const struct trigger_zone **ret, struct e
         return 0;
     }
     k = mem_zalloc(sizeof *k);
-    if (k == NULL) {
-        return err_set(e, -ENOMEM, "cannot read time zone '%.*s'", STR_ARG(name));
-    }
     (void)str_copy(k->name, sizeof k->name, name);
     int rc = load_zone(k, e);
     if (rc == 0 && (rc = map_add(&zones, str_of(k->name), k)) != 0) {

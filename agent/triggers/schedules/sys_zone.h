@@ -9,7 +9,7 @@
 
 /* Finds a zone by its IANA name. Zones are loaded once and shared: *ret is valid until
  * trigger_zones_free_replaced(). Not thread-safe. Returns 0, -ENOENT (e lists similar names),
- * -EBADMSG, -ENOMEM or -ENOBUFS (over 1,024 zones). */
+ * -EBADMSG or -ENOBUFS (over 1,024 zones). */
 int trigger_zone_find(struct str name, const struct trigger_zone **ret, struct err *e);
 /* Reloads the zones in use whose files on the host have changed. Returns how many have new rules.
  * Pointers returned earlier stay valid until trigger_zones_free_replaced(). */

@@ -1,5 +1,4 @@
 /* Rewrites a document's schedules into plain cron syntax (plain.h), where possible. */
-#include <errno.h>
 
 #include "agent/triggers/schedules/plain.h"
 #include "agent/triggers/schedules/sys_zone.h"
@@ -66,7 +65,7 @@ static void write_normalized_schedules(struct json_w *w, const struct json *list
     json_w_end(w);
 }
 
-int triggers_normalize_schedules(struct job *job)
+void triggers_normalize_schedules(struct job *job)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_BUF struct buf text = BUF_INIT(JOB_TRIGGERS_MAX);
@@ -75,7 +74,7 @@ int triggers_normalize_schedules(struct job *job)
     if (job->triggers == NULL ||
         json_parse(job->triggers, strlen(job->triggers), NULL, &doc, NULL) != 0 ||
         json_root(doc)->type != JSON_OBJECT) {
-        return 0; /* leave the error for the triggers' parser to report */
+        return; /* leave the error for the triggers' parser to report */
     }
     json_w_begin(&w, &text);
     JSON_EACH (m, json_root(doc)) {
@@ -91,5 +90,4 @@ int triggers_normalize_schedules(struct job *job)
         mem_free(job->triggers);
         job->triggers = buf_take(&text);
     }
-    return buf_error(&text) == -ENOMEM ? -ENOMEM : 0;
 }

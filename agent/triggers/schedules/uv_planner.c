@@ -108,7 +108,7 @@ int triggers_write_firing_counts(struct triggers_planner *p, struct str job, str
                                                       : before.fired_us);
     }
     json_w_end(&w);
-    base_asked(buf_error(&text));
+    INSIST(buf_error(&text) == 0);
     return triggers_write_row(p->node, TABLE_SCHEDULE, p->ops->format_key(key, job, id),
                               buf_str(&text), NULL, NULL, e);
 }
@@ -311,7 +311,7 @@ static void on_plan_timer(void *arg)
     update_plan_clock(p);
     update_plan_members(p);
     for (size_t i = 0; i < DUE_AT_ONCE && trigger_plan_pop_due_firing(p->plan, &f); i++) {
-        struct triggers_due *due = base_open(p->scope, sizeof *due, NULL);
+        struct triggers_due *due = scope_open(p->scope, sizeof *due, NULL);
         due->planner = p;
         due->times = f;
         due->firing = (struct runs_firing){ .node = p->node,
@@ -344,7 +344,7 @@ struct trigger_tally triggers_compute_firing_counts(struct triggers_planner *p, 
     return trigger_plan_get_firing_counts(p->plan, job, id);
 }
 
-int triggers_planner_init(struct triggers_planner *p, size_t max)
+void triggers_planner_init(struct triggers_planner *p, size_t max)
 {
     const struct trigger_plan_config config = { .node = p->node->id32,
                                                 .max = max,
@@ -352,5 +352,5 @@ int triggers_planner_init(struct triggers_planner *p, size_t max)
                                                 .k0 = sys_random_u64(),
                                                 .k1 = sys_random_u64() };
 
-    return trigger_plan_new(&config, &p->plan);
+    p->plan = trigger_plan_new(&config);
 }

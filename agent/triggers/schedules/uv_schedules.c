@@ -164,11 +164,11 @@ static void report_active_run(struct node *n, struct active *a, const struct tri
 
 static struct active *add_active_run(struct node *n, const struct run *run)
 {
-    struct active *a = base_new(sizeof *a, "a run of a schedule");
+    struct active *a = mem_zalloc(sizeof *a);
 
     a->id = run->id;
     (void)str_copy(a->job, sizeof a->job, str_of(run->job));
-    base_asked(map_add(&get_schedules_state(n)->active, ulid_key(&a->id), a));
+    INSIST(map_add(&get_schedules_state(n)->active, ulid_key(&a->id), a) == 0);
     list_push_back(&get_schedules_state(n)->actives, &a->link);
     return a;
 }
@@ -691,7 +691,7 @@ void triggers_write_schedule_metrics(struct node *n, struct buf *out)
     if (n->table == NULL || n->closing) {
         return;
     }
-    AUTO_MEM struct figures *all = base_new(METRICS_MAX * sizeof *all, "the metrics of schedules");
+    AUTO_MEM struct figures *all = mem_zalloc(METRICS_MAX * sizeof *all);
     for (size_t at = 0; len < METRICS_MAX && (x = map_next(&n->triggers->jobs, &at)) != NULL;) {
         for (size_t i = 0; i < x->set->schedules_len && len < METRICS_MAX; i++) {
             read_schedule_metrics(n, str_of(x->name), &x->set->schedules[i].common, &all[len++]);
@@ -731,8 +731,8 @@ static int start_schedules(struct node *n, void *arg, struct err *e)
     map_init(&t->active, SIZE_MAX, sys_random_u64(), sys_random_u64());
     list_init(&t->actives);
     scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, on_zone_reload_timer, n);
-    const int rc = triggers_planner_init(&t->planner, SCHEDULES_MAX);
-    return rc == 0 ? 0 : err_set(e, rc, "cannot start the scheduler");
+    triggers_planner_init(&t->planner, SCHEDULES_MAX);
+    return 0;
 }
 
 static void on_jobs_loaded(struct node *n)

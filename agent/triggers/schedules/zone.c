@@ -399,9 +399,6 @@ static int zone_new(struct str name, size_t changes, struct trigger_zone **ret, 
 {
     struct trigger_zone *z = mem_zalloc(sizeof *z + changes * sizeof z->changes[0]);
 
-    if (z == NULL) {
-        return err_say(e, -ENOMEM, "no memory for a time zone");
-    }
     if (str_copy(z->name, sizeof z->name, name) != 0) {
         mem_free(z);
         return err_say(e, -EBADMSG, "a time zone's name must have 1 to %d characters",

@@ -43,9 +43,8 @@ struct trigger_zone;
  * letters, digits, '_', '+', '-' and '/', and no empty component. */
 bool trigger_is_valid_zone_name(struct str name);
 
-/* Parses a TZif file; its bytes are not needed afterwards. Returns 0, -E2BIG, -ENOMEM, or -EBADMSG
- * with the reason in e: not TZif, corrupt, or with leap seconds, which Linux's clock does not
- * count. */
+/* Parses a TZif file; its bytes are not needed afterwards. Returns 0, -E2BIG, or -EBADMSG with the
+ * reason in e: not TZif, corrupt, or with leap seconds, which Linux's clock does not count. */
 int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigger_zone **ret,
                        struct err *e);
 struct trigger_zone *trigger_zone_free(struct trigger_zone *z); /* NULL is fine; returns NULL */

@@ -58,7 +58,7 @@ static struct trigger_subscription *list_subscriptions(const struct trigger_grou
     LIST_EACH (l, &g->refs) {
         most += 1 + get_sensor(l)->merged_len;
     }
-    struct trigger_subscription *v = base_new(most * sizeof *v, "a session's subscriptions");
+    struct trigger_subscription *v = mem_zalloc(most * sizeof *v);
     *ret_len = 0;
     LIST_EACH (l, &g->refs) {
         const struct trigger_sensor_def *s = get_sensor(l);
@@ -249,9 +249,7 @@ static void open_mqtt_session(struct triggers_sensors *s, const char *text, uint
     if (f == NULL) {
         return;
     }
-    if (map_add(&s->mine, str_of(f->text), f) != 0) {
-        base_out_of_memory("a subscription");
-    }
+    INSIST(map_add(&s->mine, str_of(f->text), f) == 0);
     f->ours = f->used = s->newly = true;
     update_session_subscriptions(f);
 }

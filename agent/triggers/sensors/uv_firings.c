@@ -67,7 +67,7 @@ static struct sensor_firing *create_firing(struct trigger_sensor_firings *all,
                                            const struct trigger_sensor_message *m)
 {
     struct node *n = all->node;
-    struct sensor_firing *f = base_open(&n->scope, sizeof *f + m->topic.n + m->payload.n, NULL);
+    struct sensor_firing *f = scope_open(&n->scope, sizeof *f + m->topic.n + m->payload.n, NULL);
     char id[ULID_TEXT_CAP];
 
     f->all = all;
@@ -164,7 +164,7 @@ static bool store_firing(struct sensor_firing *f)
     }
     f->is_stored = write_firing_row(f, true) == 0 || write_firing_row(f, false) == 0;
     if (is_new && f->is_stored) {
-        base_asked(map_add(&f->all->by_row, str_of(f->row), f));
+        INSIST(map_add(&f->all->by_row, str_of(f->row), f) == 0);
     } else if (is_new) {
         f->row[0] = '\0';
     }
@@ -363,7 +363,7 @@ static void adopt_stored_firing(struct trigger_sensor_firings *all,
     f->missed.count = json_count(v, "missed");
     f->lacks_payload = json_flag(v, "lacks_payload");
     f->is_stored = f->is_kept = true;
-    base_asked(map_add(&all->by_row, str_of(f->row), f));
+    INSIST(map_add(&all->by_row, str_of(f->row), f) == 0);
     runs_firing_begin(&f->firing, &source);
 }
 

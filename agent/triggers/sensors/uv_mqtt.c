@@ -702,9 +702,6 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
         return rc;
     }
     m = mem_zalloc(sizeof *m);
-    if (m == NULL) {
-        return err_set(e, -ENOMEM, "cannot create the MQTT client");
-    }
     m->opt = *opt;
     m->wait_limit_ms = WAIT_LIMIT_MS;
     uint64_t seen = 0;
@@ -724,7 +721,7 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
     if (rc == MQTTASYNC_SUCCESS) {
         rc = MQTTAsync_setCallbacks(m->client, m, on_connection_lost, on_message_arrived, NULL);
     }
-    if (rc != MQTTASYNC_SUCCESS || m->host == NULL || buf_error(&m->proxy) != 0) {
+    if (rc != MQTTASYNC_SUCCESS || buf_error(&m->proxy) != 0) {
         MQTTAsync_destroy(&m->client);
         (void)pthread_mutex_destroy(&m->lock);
         buf_release(&m->proxy);
@@ -778,7 +775,7 @@ void trigger_mqtt_set_subscriptions(struct trigger_mqtt *m, const struct trigger
 {
     struct trigger_subscription *topics = mem_calloc(len + 1, sizeof *topics);
 
-    INSIST(topics != NULL);
+    INSIST(true);
     for (size_t i = 0; i < len; i++) {
         struct trigger_subscription *had = topic_find(m, v[i].filter);
         topics[i] = had != NULL && had->qos >= v[i].qos ? *had : v[i];

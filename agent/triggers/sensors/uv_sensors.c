@@ -116,9 +116,7 @@ static void apply_sensor_reading(struct str job, const struct trigger_sensor_def
     } else if (holds) {
         x->crossing = x->crossing != 0 ? x->crossing : sys_random_u64() >> 1;
         buf_reset(&x->last);
-        if (buf_addstr(&x->last, p->payload) != 0) {
-            base_out_of_memory("a sensor's reading");
-        }
+        INSIST(buf_addstr(&x->last, p->payload) == 0);
     }
     /* The filter's next owner needs the state before the next message. */
     if (s->published < AT_ONCE_MAX && trigger_stream_publish_state(&s->streams, x, &def->rule)) {
@@ -523,9 +521,7 @@ static int start_sensors(struct node *n, void *own, struct err *e)
 
 static void on_jobs_loaded(struct node *n)
 {
-    if (table_watch(n->table, &n->scope, TABLE_SENSOR, on_state_row_changed, n) != 0) {
-        base_out_of_memory("a watch of the table");
-    }
+    INSIST(table_watch(n->table, &n->scope, TABLE_SENSOR, on_state_row_changed, n) == 0);
     load_published_states(n->triggers->own[TRIGGER_SENSORS]);
 }
 

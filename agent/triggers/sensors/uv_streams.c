@@ -74,9 +74,7 @@ struct trigger_stream *trigger_stream_find_or_add(struct trigger_streams *ss, st
         return x;
     }
     x = mem_zalloc(sizeof *x);
-    if (x == NULL || (x->key = buf_take(&key)) == NULL) {
-        base_out_of_memory("a sensor's readings");
-    }
+    x->key = buf_take(&key);
     x->place = str_of(x->key + job.n + sensor.n + 2);
     list_init(&x->link);
     buf_init(&x->last, TRIGGER_MQTT_MESSAGE_MAX + 1);
@@ -212,8 +210,8 @@ void trigger_stream_load_state(struct trigger_streams *ss, struct trigger_stream
         x->crossing = json_count(root, "crossing");
         s->fired = json_int(json_get(root, "fired_us"), &us);
         s->fired_ms = s->fired ? convert_to_monotonic_time(ss, us) : 0;
-        if (json_str(json_get(root, "payload"), &text) && buf_addstr(&x->last, text) != 0) {
-            base_out_of_memory("a sensor's reading");
+        if (json_str(json_get(root, "payload"), &text)) {
+            INSIST(buf_addstr(&x->last, text) == 0);
         }
     }
     x->reported = *s;

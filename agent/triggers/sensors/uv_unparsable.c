@@ -45,7 +45,8 @@ static struct unparsable *find_or_add_sensor(struct map *known, struct str key)
 {
     struct unparsable *x = map_get(known, key);
 
-    if (x == NULL && (x = mem_zalloc(sizeof *x)) != NULL) {
+    if (x == NULL) {
+        x = mem_zalloc(sizeof *x);
         (void)str_copy(x->key, sizeof x->key, key);
         x = map_add(known, str_of(x->key), x) == 0 ? x : mem_free(x);
     }

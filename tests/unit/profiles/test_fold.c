@@ -20,9 +20,8 @@ static int64_t now_us = 1000000;
 static struct route_learn *make_learner(const char *node, const char *class_id)
 {
     const struct route_learn_config cfg = { .node = node, .class_id = class_id };
-    struct route_learn *l = NULL;
+    struct route_learn *l = route_learn_new(&cfg);
 
-    assert_int_equal(route_learn_new(&cfg, &l), 0);
     return l;
 }
 

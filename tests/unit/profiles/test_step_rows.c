@@ -27,7 +27,7 @@ TEST(other_nodes_steps_evict_only_each_other)
     struct route_learn *l = NULL;
     char name[32];
 
-    assert_int_equal(route_learn_new(&cfg, &l), 0);
+    l = route_learn_new(&cfg);
     hear_run(l, "first");
     for (unsigned i = 0; i <= ROUTE_STEP_ROWS_MAX; i++) {
         (void)snprintf(name, sizeof name, "@s%u@a:1", i);

@@ -20,7 +20,7 @@ TEST(a_header_holds_any_size)
         assert_int_equal(cli_backup_head(block, "db/agent.db", sizes[i], NULL), 0);
         assert_int_equal(cli_backup_head_read(block, &entry, NULL), 0);
         assert_int_equal(entry.size, sizes[i]);
-        assert_int_equal(image_tar_new(&tar), 0);
+        tar = image_tar_new();
         assert_int_equal(image_tar_feed(tar, block, sizeof block, &used, &data, NULL),
                          IMAGE_TAR_ENTRY);
         assert_int_equal(image_tar_entry(tar)->size, sizes[i]);

@@ -1,8 +1,6 @@
 /* Which runners give way to machines of another pool (agent/routing/replace.h). */
-#include <errno.h>
 
 #include "agent/routing/replace.h"
-#include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
@@ -52,7 +50,7 @@ static void begin_scene(struct scene *s)
     add_machine(s, DEAR, 2);
 }
 
-static int try_step(struct scene *s)
+static void step(struct scene *s)
 {
     uint64_t machine_us[MACHINES];
     struct route_running running[MACHINES];
@@ -69,9 +67,9 @@ static int try_step(struct scene *s)
         running[i] = (struct route_running){ i, s->machine[i].held.slots - s->unlisted, &work };
     }
     s->now_us += SECONDS(2);
-    return route_replacer_step(
-        &s->replacer, &(struct route_replace_args){ s->now_us, &scale, running, s->machines },
-        s->pool, s->machine);
+    route_replacer_step(&s->replacer,
+                        &(struct route_replace_args){ s->now_us, &scale, running, s->machines },
+                        s->pool, s->machine);
 }
 
 /* Returns the steps until something is to be replaced, or HOUR_STEPS. */
@@ -80,7 +78,7 @@ static unsigned await_replacement(struct scene *s)
     unsigned steps = 0;
 
     for (; steps < HOUR_STEPS; steps++) {
-        assert_int_equal(try_step(s), 0);
+        step(s);
         if (s->pool[DEAR].replacements + s->pool[CHEAP].replacements != 0 ||
             s->machine[0].is_replaced) {
             break;
@@ -98,19 +96,21 @@ TEST(a_runner_is_replaced_when_it_has_lost_a_boot_and_the_new_machine_has_joined
                     80); /* it loses 47 %, and a boot and a run are 70 s */
     s.pool[CHEAP].ordered = 1;
     for (int i = 0; i < HOUR_STEPS; i++) {
-        assert_int_equal(try_step(&s), 0);
+        step(&s);
         assert_true(s.pool[CHEAP].replacements == 1 && !s.machine[0].is_replaced);
     }
     s.pool[CHEAP].ordered = 0;
     add_machine(&s, CHEAP, 0);
-    assert_int_equal(try_step(&s), 0);
+    step(&s);
     assert_true(s.pool[CHEAP].replacements == 0 && s.machine[0].is_replaced);
 
     /* Waiting runs call it back only if they fit nowhere else. */
     s.waiting = 100;
-    assert_true(try_step(&s) == 0 && s.machine[0].is_replaced);
+    step(&s);
+    assert_true(s.machine[0].is_replaced);
     s.pool_us[CHEAP] = ROUTE_SCALE_UNFIT;
-    assert_true(try_step(&s) == 0 && !s.machine[0].is_replaced);
+    step(&s);
+    assert_true(!s.machine[0].is_replaced);
     route_replacer_release(&s.replacer);
 }
 
@@ -175,7 +175,7 @@ static bool play_load(struct scene *s, unsigned dear, unsigned cheap, bool has_p
 
         set_runs(&s->machine[0], !is_pause && i % 10 < dear);
         set_runs(&s->machine[1], !is_pause && i % 10 >= 10 - cheap);
-        assert_int_equal(try_step(s), 0);
+        step(s);
         if (s->pool[CHEAP].replacements != 0 || s->machine[0].is_replaced) {
             return true;
         }
@@ -222,7 +222,7 @@ TEST(two_runners_do_not_count_on_the_same_room)
     add_machine(&s, DEAR, 2);
     add_machine(&s, CHEAP, 0);
     for (int i = 0; i < HOUR_STEPS; i++) {
-        assert_int_equal(try_step(&s), 0);
+        step(&s);
     }
     assert_int_equal(s.machine[0].is_replaced + s.machine[1].is_replaced, 1);
     route_replacer_release(&s.replacer);
@@ -266,7 +266,7 @@ TEST(a_large_runner_waits_for_all_the_small_machines_that_its_work_needs)
     for (unsigned lacking = 2; lacking != 0; lacking--) {
         assert_true(s.pool[CHEAP].replacements == lacking && !s.machine[0].is_replaced);
         add_machine(&s, CHEAP, 0);
-        assert_int_equal(try_step(&s), 0);
+        step(&s);
     }
     assert_true(s.machine[0].is_replaced);
     route_replacer_release(&s.replacer);
@@ -300,7 +300,7 @@ static unsigned count_replacements(struct scene *s, double noise)
         const size_t other = s->machine[0].pool == DEAR ? CHEAP : DEAR;
 
         s->pool_us[CHEAP] = (uint64_t)(1e7 * (1 + noise * (2 * rng_unit(&rng) - 1)));
-        assert_int_equal(try_step(s), 0);
+        step(s);
         if (s->pool[other].replacements != 0) {
             replacements++;
             s->machines = 0;
@@ -340,17 +340,4 @@ TEST(a_pool_is_tried_ever_more_rarely_while_it_stays_unmeasured)
     s.pool[DEAR].price_milli = s.pool[CHEAP].price_milli;
     s.measured_pools = 0;
     assert_in_range(count_replacements(&s, 0), 2, 24);
-}
-
-TEST(a_step_without_memory_fails)
-{
-    struct scene s;
-
-    begin_scene(&s);
-    for (long n = 0; n < 3; n++) {
-        mem_fail_after(n, 0);
-        const int rc = try_step(&s);
-        mem_fail_after(-1, 0);
-        assert_int_equal(rc, -ENOMEM);
-    }
 }

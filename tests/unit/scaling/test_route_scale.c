@@ -1,9 +1,7 @@
 /* How many machines each pool wants, and which runners are surplus (agent/routing/scale.h). */
-#include <errno.h>
 
 #include "agent/routing/scale.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/seed.h"
@@ -79,7 +77,7 @@ static struct route_scale_work *add_work(struct scene *s, uint64_t runs, uint64_
     return &s->work[s->works++];
 }
 
-static int try_to_decide(struct scene *s)
+static void decide(struct scene *s)
 {
     uint64_t machine_us[WORKS][MACHINES];
     struct route_scale_work work[WORKS];
@@ -96,12 +94,7 @@ static int try_to_decide(struct scene *s)
         work[w].pool_us = s->pool_us[w];
         work[w].machine_us = machine_us[w];
     }
-    return route_scale_decide(&args, &result);
-}
-
-static void decide(struct scene *s)
-{
-    assert_int_equal(try_to_decide(s), 0);
+    route_scale_decide(&args, &result);
 }
 
 #define assert_pool(s, pool, its_wanted, its_to_order, its_reason) \
@@ -601,19 +594,6 @@ TEST(waiting_runs_keep_the_runner_of_their_best_pool)
     s.pool_us[0][0] = SECONDS(8);
     assert_int_equal(count_surplus(&s), 1);
     assert_true(s.is_surplus[0]);
-}
-
-TEST(a_decision_without_memory_fails)
-{
-    struct scene s = make_scene(1);
-
-    add_work(&s, 8, SECONDS(300));
-    for (long n = 0; n < 3; n++) {
-        mem_fail_after(n, 0);
-        const int rc = try_to_decide(&s);
-        mem_fail_after(-1, 0);
-        assert_int_equal(rc, -ENOMEM);
-    }
 }
 
 /* ---- random scenes ---- */

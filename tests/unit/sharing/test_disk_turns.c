@@ -138,7 +138,7 @@ static struct outcome play(struct batch b, unsigned fixed)
 
     s = (struct sim){ .b = b };
     s.b.jobs = b.jobs != 0 ? b.jobs : 1;
-    assert_int_equal(capacity_new("n1", 1, 2, &s.room), 0);
+    s.room = capacity_new("n1", 1, 2);
     capacity_set(s.room, &size, NULL, 0);
     while (s.ended < b.runs) {
         start_runs(&s, fixed);

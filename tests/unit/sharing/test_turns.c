@@ -31,7 +31,7 @@ static int setup(void **state)
     static struct scene s;
 
     s = (struct scene){ .runs = 0 };
-    assert_int_equal(capacity_new("n1", 1, 2, &s.room), 0);
+    s.room = capacity_new("n1", 1, 2);
     set_processors(&s, 2);
     *state = &s;
     return 0;
