@@ -2,35 +2,7 @@
  * shutdown. */
 #include "agent/base/uv_base.h"
 
-#include <stdlib.h>
-
 #include "common/mem.h"
-
-void base_out_of_memory(const char *what)
-{
-    log_error("no memory for %s: this process ends and starts again", what);
-    abort();
-}
-
-void *base_new(size_t size, const char *what)
-{
-    return mem_zalloc(size);
-}
-
-void *base_open(struct scope *parent, size_t size, scope_fn *release)
-{
-    return scope_open(parent, size, release);
-}
-
-void *base_alloc(struct scope *s, size_t size, scope_fn *release)
-{
-    return scope_alloc(s, size, release);
-}
-
-struct scope *base_scope(struct scope *parent)
-{
-    return scope_new(parent);
-}
 
 bool base_is_self(const struct node *n, struct str name)
 {

@@ -199,13 +199,6 @@ static inline void base_asked(int rc)
 {
     INSIST(rc == 0);
 }
-/* Logs what has lacked memory, and aborts. */
-_Noreturn void base_out_of_memory(const char *what);
-/* The same as mem_zalloc(), scope_open(), scope_alloc() and scope_new(). */
-void *base_new(size_t size, const char *what);
-void *base_open(struct scope *parent, size_t size, scope_fn *release);
-void *base_alloc(struct scope *s, size_t size, scope_fn *release);
-struct scope *base_scope(struct scope *parent);
 bool base_is_self(const struct node *n, struct str name);
 /* Does this node only execute, and keep no data (node.role)? */
 static inline bool base_is_runner(const struct node *n)
@@ -288,8 +281,8 @@ void query_forget(struct node *n, const void *arg);
 /* -- uv_watch.c: subscriptions to the state changes of runs -- */
 
 /* A watch calls fn for every later state change of one run, or of all runs if id is NULL. It lives
- * until watch_end(), which may be called from the callback. watch_run() returns NULL beyond 65,536
- * watches. */
+ * until watch_end(), which may be called from the callback. With an id, watch_run() returns NULL
+ * beyond 65,536 watches. */
 struct watch;
 typedef void watch_fn(void *arg, const struct run *run);
 struct watch *watch_run(struct node *n, const struct ulid *id, watch_fn *fn, void *arg);

@@ -45,7 +45,7 @@ static struct list *list_of(struct watches *v, const struct ulid *id)
 struct watch *watch_run(struct node *n, const struct ulid *id, watch_fn *fn, void *arg)
 {
     struct watches *v = n->watches;
-    struct watch *w = v->len < WATCHES_MAX ? mem_zalloc(sizeof *w) : NULL;
+    struct watch *w = id == NULL || v->len < WATCHES_MAX ? mem_zalloc(sizeof *w) : NULL;
 
     if (w != NULL) {
         *w = (struct watch){ .of = v, .all = id == NULL, .fn = fn, .arg = arg };

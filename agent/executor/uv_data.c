@@ -88,7 +88,7 @@ void executor_on_inventory(void *arg, struct json_doc *inventory)
  * shared table before its restart. */
 void executor_data_start(struct node *n)
 {
-    struct row_capability *c = base_new(sizeof *c, "the capability row");
+    struct row_capability *c = mem_zalloc(sizeof *c);
     struct table_row_view row;
 
     if (table_get(table_core(n->table), TABLE_CAPABILITY, str_of(n->settings.node.name), STR(""),

@@ -439,9 +439,6 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
         return;
     }
     x->job = job_dup(job);
-    if (x->job == NULL) {
-        base_out_of_memory("a job document");
-    }
     status = runs_end_pause_of_deleted_job(
         n, job->name, (struct runs_deleted_job){ job->revision, job_get_incarnation(job) });
     if (status != 0) {

@@ -140,7 +140,7 @@ static void sync_and_store_end(void *arg, bool is_still_ours)
     }
     runs_owe_end_to_new_replica_nodes(w->node, w->run);
     if (has_unsynced_files(w->node, w->run)) {
-        w->sync = base_alloc(scope_of(w), sizeof *w->sync, NULL);
+        w->sync = scope_alloc(scope_of(w), sizeof *w->sync, NULL);
         *w->sync = (struct sync_job){ w->node->dirs, w->id, w->run->attempt };
         SCOPE_WORK(&w->sync, sync_output_in_thread, store_final_record, w);
     } else {

@@ -501,8 +501,8 @@ void table_clock_seen(struct table *t, uint64_t clock);
 int table_own_nodes(struct table *t); /* creates this node's node-owned streams */
 /* Writes the row's value again with the current time, into this node's own stream. */
 void table_renew(struct table *t, const struct table_row *r);
-/* Writes a doubtful row or tombstone again, into this node's own stream. Returns 0, -ENOMEM, or
- * -EPERM for a per-origin row of another node. */
+/* Writes a doubtful row or tombstone again, into this node's own stream. Returns 0, or -EPERM for a
+ * per-origin row of another node. */
 int table_republish(struct table *t, struct table_row *old);
 int table_write_seen(struct table *t, struct str key); /* a tombstone of the type TABLE_SEEN */
 void table_staged_tick(struct table *t);

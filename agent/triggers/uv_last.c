@@ -419,7 +419,7 @@ static void on_job_deleted(struct node *n, const char *job)
 
 static int start_last_run_tracking(struct node *n, struct err *e)
 {
-    struct firings *all = base_new(sizeof *all, "the triggers' last runs");
+    struct firings *all = mem_zalloc(sizeof *all);
     struct table_walk walk = { .type = TABLE_FIRED };
     struct table_row_view row;
 

@@ -27,7 +27,7 @@ static void invocation_release(void *p)
 
 struct invocation *invocation_new(struct attempt *a)
 {
-    struct invocation *v = base_open(&a->node->scope, sizeof *v, invocation_release);
+    struct invocation *v = scope_open(&a->node->scope, sizeof *v, invocation_release);
 
     v->node = a->node;
     v->attempt = a;

@@ -38,7 +38,7 @@ static int read_job(struct sys_sqlite_use *u, struct job **ret)
     int r = job_parse_stored(sys_sqlite_column(u, 3), &j, &u->db->error);
 
     if (r != 0) {
-        return r == -ENOMEM ? r : -EBADMSG;
+        return -EBADMSG;
     }
     j->revision = (uint32_t)sqlite3_column_int64(u->st, 0);
     j->created_us = sqlite3_column_int64(u->st, 1);

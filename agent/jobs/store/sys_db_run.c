@@ -90,7 +90,7 @@ int job_db_read_run(struct sys_sqlite_use *u, int column, struct run *ret)
     int r = json_parse(text.p, text.n, NULL, &doc, &u->db->error);
 
     r = r != 0 ? r : run_from_json(json_root(doc), ret, &u->db->error);
-    return r == 0 || r == -ENOMEM ? r : -EBADMSG;
+    return r == 0 ? 0 : -EBADMSG;
 }
 
 /* --- idempotency keys --- */
@@ -356,7 +356,7 @@ int job_db_get(struct job_db *db, const struct ulid *id, struct run *ret, struct
         r = job_db_read_run(&u, 0, ret);
         if (r == 0 && text.n != 0 && ret_spec != NULL) {
             r = job_parse_stored(text, &spec, &db->sql.error);
-            r = r == 0 || r == -ENOMEM ? r : -EBADMSG;
+            r = r == 0 ? 0 : -EBADMSG;
         }
     }
     int end = sys_sqlite_end(&u);

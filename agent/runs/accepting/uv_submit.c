@@ -60,9 +60,7 @@ static void enqueue_run(struct request *r)
     }
     ulid_format(r->id, key);
     docs_put(&n->runs->docs, str_of(key), r->doc);
-    if (map_add(&n->runs->requests.submits, ulid_key(&r->id), r) != 0) {
-        base_out_of_memory("a submit");
-    }
+    INSIST(map_add(&n->runs->requests.submits, ulid_key(&r->id), r) == 0);
     runs_process_job_event(n, &ev); /* may free r */
 }
 
@@ -383,9 +381,6 @@ static bool add_callback(struct request *r)
     struct job *job = job_dup(r->doc->job);
     struct err e = { 0 };
 
-    if (problems == NULL || job == NULL) {
-        base_out_of_memory("a call-back");
-    }
     int rc = r->node->runs->above->add_callback(r->node, job, r->callback_url, r->callback_secret,
                                                 problems, &e);
     if (rc != 0) {
@@ -397,9 +392,6 @@ static bool add_callback(struct request *r)
         r->doc = doc_new(job);
     }
     mem_free(problems);
-    if (rc == 0 && r->doc == NULL) {
-        base_out_of_memory("a call-back");
-    }
     return rc == 0;
 }
 
@@ -407,14 +399,9 @@ static void add_hook_delivery_to_document(struct request *r, struct str delivery
 {
     struct job *job = job_dup(r->doc->job);
 
-    if (job == NULL || (job->delivery = mem_strndup(delivery.p, delivery.n)) == NULL) {
-        base_out_of_memory("a web hook");
-    }
+    job->delivery = mem_strndup(delivery.p, delivery.n);
     doc_unref(r->doc);
     r->doc = doc_new(job);
-    if (r->doc == NULL) {
-        base_out_of_memory("a web hook");
-    }
 }
 
 /* Keeps in r the header that the job's profile_key names. */
@@ -427,8 +414,8 @@ static void copy_profile_key_header(struct request *r, const struct job *job,
 
     if (job_profile_header(job, &name) && str_copy(folded, sizeof folded, name) == 0) {
         const struct str value = http1_header(&head, folded);
-        if (value.p != NULL && job_key_format(job, value, r->profile) != 0) {
-            base_out_of_memory("a profile_key");
+        if (value.p != NULL) {
+            INSIST(job_key_format(job, value, r->profile) == 0);
         }
     }
 }
@@ -581,7 +568,7 @@ static void build_run_record(struct request *r, const struct runs_submit_args *s
 static bool parse_document(struct request *r, struct str text, enum job_mode mode,
                            const struct job *base)
 {
-    struct job_problems *problems = base_new(sizeof *problems, "a job document");
+    struct job_problems *problems = mem_zalloc(sizeof *problems);
     struct answer_error error = { 0 };
 
     struct job *job = runs_job_parse(r->node, text, mode, STR(""), base, problems, &error);
@@ -590,9 +577,6 @@ static bool parse_document(struct request *r, struct str text, enum job_mode mod
     } else {
         doc_unref(r->doc);
         r->doc = doc_new(job);
-        if (r->doc == NULL) {
-            base_out_of_memory("a job document");
-        }
     }
     mem_free(problems);
     return job != NULL;
@@ -610,7 +594,7 @@ struct waiting_submit {
 static struct waiting_submit *create_waiting_submit(struct request *r,
                                                     const struct runs_submit_args *s)
 {
-    struct waiting_submit *h = base_alloc(scope_of(r), sizeof *h, NULL);
+    struct waiting_submit *h = scope_alloc(scope_of(r), sizeof *h, NULL);
     struct runs_submit_args rest = *s;
 
     rest.payload = STR(""); /* the request has its own copy of the payload and the cause */
@@ -637,9 +621,7 @@ static void inherit_labels(struct request *r, struct str labels)
                  job->name, dropped, JOB_LABELS_MAX, sizeof job->labels - 1);
     }
     doc_unref(r->doc);
-    if ((r->doc = doc_new(job)) == NULL) {
-        base_out_of_memory("a job document");
-    }
+    r->doc = doc_new(job);
 }
 
 /* Continues once the job's document is loaded: applies the submit's options to get the run's
@@ -684,10 +666,8 @@ static void on_job_read(void *arg, int status, const struct job *job, bool creat
 {
     struct waiting_submit *h = arg;
     struct node *n = h->request->node;
-    struct job *copy = status == 0 ? job_dup(job) : NULL;
-    struct doc *doc = copy != NULL ? doc_new(copy) : NULL;
+    struct doc *doc = status == 0 ? doc_new(job_dup(job)) : NULL;
 
-    status = status == 0 && doc == NULL ? -ENOMEM : status;
     if (map_get(&n->runs->requests.job_asks, h->submit->job) == h) {
         (void)map_remove(&n->runs->requests.job_asks, h->submit->job);
         if (doc != NULL) {
@@ -769,9 +749,6 @@ static void payload_copy(struct request *r, struct str payload)
     if (payload.n != 0) {
         r->inline_payload = mem_dup(payload.p, payload.n);
         r->inline_payload_len = payload.n;
-        if (r->inline_payload == NULL) {
-            base_out_of_memory("a payload");
-        }
     }
 }
 
@@ -796,9 +773,6 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
     r->linked = runs_find_payload_source_output(s);
     if (s->callback_url.n != 0) {
         r->callback_url = mem_strndup(s->callback_url.p, s->callback_url.n);
-        if (r->callback_url == NULL) {
-            base_out_of_memory("a call-back");
-        }
         if (str_copy(r->callback_secret, sizeof r->callback_secret, s->callback_secret) != 0) {
             /* The name is too long. Use one that no secret can have. */
             (void)str_copy(r->callback_secret, sizeof r->callback_secret, STR("/"));
@@ -840,9 +814,6 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
     struct doc *doc = doc_new(job);
     struct answer_error error;
 
-    if (doc == NULL) {
-        base_out_of_memory("a job document");
-    }
     r->is_repeat = true;
     r->incarnation = earlier->incarnation;
     memcpy(r->profile, earlier->profile, sizeof r->profile);
@@ -929,7 +900,7 @@ static void on_run_accepted(void *arg, int status, bool replayed, const struct r
     (void)scope_end(scope_of(arg));
     if (r != NULL && replayed && known != NULL) {
         r->known = mem_dup(known, sizeof *known);
-        r->replayed = r->known != NULL;
+        r->replayed = true;
     }
     if (r != NULL && status == -EEXIST) {
         r->key_reused = true;
@@ -943,7 +914,7 @@ static void on_run_accepted(void *arg, int status, bool replayed, const struct r
 void runs_store_and_replicate_new_run(struct node *n, const struct job_effect *fx)
 {
     struct request *r = map_remove(&n->runs->requests.submits, ulid_key(&fx->run->id));
-    struct accepting *a = base_open(&n->scope, sizeof *a, NULL);
+    struct accepting *a = scope_open(&n->scope, sizeof *a, NULL);
 
     INSIST(r != NULL);
     /* The payload has to stay as long as the record may be in the store, even if the request fails.

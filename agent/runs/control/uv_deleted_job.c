@@ -129,7 +129,7 @@ static void on_job_row_changed(void *arg, const struct table_row_view *row,
     struct job *job = NULL;
 
     if (row == NULL && old != NULL && row_job_parse(old->key, old->value, &job, NULL) == 0) {
-        struct deleted_job *x = base_alloc(&n->scope, sizeof *x, NULL);
+        struct deleted_job *x = scope_alloc(&n->scope, sizeof *x, NULL);
         x->job = (struct runs_deleted_job){ job->revision, job_get_incarnation(job) };
         (void)str_copy(x->name, sizeof x->name, old->key);
         list_push_back(&n->runs->deleted_jobs->unchecked, &x->link);

@@ -611,7 +611,7 @@ static void begin_voting_round(void *arg)
     x->rounds++;
     x->is_contested = false;
     x->round_ms = loop_now_ms(x->node->loop);
-    x->round = base_scope(scope_of(x));
+    x->round = scope_new(scope_of(x));
     choose_nodes_to_query(x);
     for (size_t i = x->voters; i < x->len; i++) {
         request_vote(&x->questions[i], JOB_CLAIM_LOOK);
@@ -643,7 +643,7 @@ static void unlink_claim(void *x)
 static struct claiming *create_claim(struct node *n, struct scope *scope, struct str key,
                                      runs_claim_fn *fn, void *arg)
 {
-    struct claiming *x = base_open(scope, sizeof(*x), NULL);
+    struct claiming *x = scope_open(scope, sizeof(*x), NULL);
 
     list_push_back(&n->runs->claims->pending, &x->link);
     scope_hook_add(scope_of(x), &x->unlink, unlink_claim, x);

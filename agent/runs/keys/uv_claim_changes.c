@@ -82,9 +82,9 @@ void runs_record_roster_for_claims(struct node *n)
         x->sends_all = true;
     }
     struct past_roster *r = &x->rosters[x->len++];
-    r->disks = base_alloc(&n->scope, cap * sizeof *r->disks, NULL);
-    r->ids = base_alloc(&n->scope, cap * sizeof *r->ids, NULL);
-    r->zones = base_alloc(&n->scope, cap * sizeof *r->zones, NULL);
+    r->disks = scope_alloc(&n->scope, cap * sizeof *r->disks, NULL);
+    r->ids = scope_alloc(&n->scope, cap * sizeof *r->ids, NULL);
+    r->zones = scope_alloc(&n->scope, cap * sizeof *r->zones, NULL);
     r->nodes = (struct roster_nodes){ r->ids, r->zones,
                                       roster_choose_replica_nodes(n, 0, 0, r->ids, cap) };
     for (size_t i = 0; i < r->nodes.len; i++) {
@@ -165,5 +165,5 @@ void runs_end_claim_selection(struct node *n, bool has_read_all)
 
 void runs_init_claim_changes(struct node *n)
 {
-    n->runs->claims->changes = base_alloc(&n->scope, sizeof *n->runs->claims->changes, NULL);
+    n->runs->claims->changes = scope_alloc(&n->scope, sizeof *n->runs->claims->changes, NULL);
 }

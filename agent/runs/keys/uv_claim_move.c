@@ -16,6 +16,7 @@
 #include "agent/runs/keys/uv_claim.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "common/code_probe.h"
+#include "common/mem.h"
 #include "common/rendezvous.h"
 #include "common/sys/sys.h"
 
@@ -156,7 +157,7 @@ void runs_store_moved_claims(struct node *n, struct query *q, const struct json 
             return;
         }
     }
-    struct taking *t = q->state = base_new(sizeof *t, "claims that move");
+    struct taking *t = q->state = mem_zalloc(sizeof *t);
     t->pending = claims->count;
     JSON_EACH (v, claims) {
         uint32_t arbiters[RUNS_ARBITERS];
@@ -290,7 +291,7 @@ static void send_claim_page(struct runs_claims_walk *w, uint32_t arbiter)
         }
     }
     json_w_end(&json);
-    struct sending *s = base_open(scope_of(w), sizeof *s, NULL);
+    struct sending *s = scope_open(scope_of(w), sizeof *s, NULL);
     *s = (struct sending){ w, arbiter };
     w->pending++;
     w->bytes += body.len;
@@ -350,7 +351,7 @@ static void on_earlier_writes_done(void *arg, int status, const struct job_claim
  * sending the claim. So it first waits for a request that passes through the store's writer. */
 static void begin_claim_walk(struct node *n)
 {
-    struct runs_claims_walk *w = base_open(&n->scope, sizeof *w, NULL);
+    struct runs_claims_walk *w = scope_open(&n->scope, sizeof *w, NULL);
     const struct job_claim look = { .how = JOB_CLAIM_LOOK, .at_us = sys_wall_us() };
 
     w->node = n;
@@ -390,7 +391,7 @@ void runs_claims_on_member_joined(struct node *n)
 
 void runs_claims_init(struct node *n)
 {
-    n->runs->claims = base_alloc(&n->scope, sizeof *n->runs->claims, NULL);
+    n->runs->claims = scope_alloc(&n->scope, sizeof *n->runs->claims, NULL);
     list_init(&n->runs->claims->pending);
     runs_init_claim_changes(n);
 }

@@ -239,7 +239,7 @@ static void on_replica_read(void *arg, int status, const struct run *run, const 
         adopt_run(x);
         return;
     }
-    x->payload = base_alloc(scope_of(x), sizeof(*x->payload), NULL);
+    x->payload = scope_alloc(scope_of(x), sizeof(*x->payload), NULL);
     x->payload->dirs = n->dirs;
     ulid_format(run->id, x->payload->id);
     SCOPE_WORK(&x->payload, link_payload_in_thread, on_payload_linked, x);
@@ -261,7 +261,7 @@ bool runs_adopt_run(struct node *n, const struct inquiry *q, const struct owners
     if (runs_is_adopting_run(n, q->about.id)) {
         return false;
     }
-    struct successor *x = base_open(&n->scope, sizeof(*x), free_failover_state);
+    struct successor *x = scope_open(&n->scope, sizeof(*x), free_failover_state);
     *x = (struct successor){ .node = n, .question = *q, .facts = *facts, .fn = fn, .arg = arg };
     list_push_back(&n->replicas->adoptions, &x->link);
     base_asked(job_store_get_replica(n->store, scope_of(x), q->about.id, on_replica_read, x));
@@ -300,7 +300,7 @@ void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
                            const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-    struct adoption_request *r = base_open(scope, sizeof *r, NULL);
+    struct adoption_request *r = scope_open(scope, sizeof *r, NULL);
     const char *name = member_get_name(n, member);
 
     *r = (struct adoption_request){ n, member, .fn = fn, .arg = arg };
@@ -341,7 +341,7 @@ void runs_serve_adoption_request(struct node *n, struct query *q, struct str fro
         return;
     }
     const struct ownership_facts facts = { .owner = OWNERSHIP_OWNER_RELEASING };
-    struct hand_over *h = base_alloc(scope_of(q), sizeof *h, NULL);
+    struct hand_over *h = scope_alloc(scope_of(q), sizeof *h, NULL);
     *h = (struct hand_over){ q, .pending = 1 };
     for (size_t i = 0; i < len; i++) {
         const struct inquiry run = { asked[i], .owner = cluster_hash_node_name(from) };

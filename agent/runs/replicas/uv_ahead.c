@@ -47,7 +47,7 @@ static struct ahead *add_or_renew_early_payload(struct node *n, struct ulid id)
     struct ahead *a = find_early_payload(n, id);
 
     if (a == NULL) {
-        a = base_open(&n->scope, sizeof(*a), NULL);
+        a = scope_open(&n->scope, sizeof(*a), NULL);
         *a = (struct ahead){ .node = n, .id = id };
         list_init(&a->link);
         n->replicas->ahead.len++;

@@ -64,7 +64,7 @@ static void poll_replica_acks(void *arg)
 void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
                          runs_confirmed_fn *fn, void *arg)
 {
-    struct confirming *x = base_open(scope, sizeof *x + len * sizeof ids[0], NULL);
+    struct confirming *x = scope_open(scope, sizeof *x + len * sizeof ids[0], NULL);
 
     *x = (struct confirming){ .node = n,
                               .fn = fn,
@@ -161,7 +161,7 @@ static void on_cancels_stored(void *arg, int status)
         x->fn(x->arg, status, (struct runs_cancelled){ 0, 0 });
         return;
     }
-    struct run *runs = base_alloc(scope_of(x), x->len * sizeof *runs, NULL);
+    struct run *runs = scope_alloc(scope_of(x), x->len * sizeof *runs, NULL);
     for (size_t i = 0; i < x->len; i++) {
         const uint32_t first = job_replica_successor(&x->v[i].run, live, live_len);
         if (x->v[i].said == JOB_REPLICA_KEPT &&
@@ -177,7 +177,7 @@ static void on_cancels_stored(void *arg, int status)
 void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *const *replicas,
                          size_t len, bool any_replica, runs_orphans_fn *fn, void *arg)
 {
-    struct orphans *x = base_open(scope, sizeof *x + len * sizeof x->v[0], free_orphan_records);
+    struct orphans *x = scope_open(scope, sizeof *x + len * sizeof x->v[0], free_orphan_records);
     struct json_w w;
 
     *x =

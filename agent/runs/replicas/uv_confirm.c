@@ -79,7 +79,7 @@ static void poll_ownership(void *arg)
 void runs_confirm_ownership(struct node *n, struct scope *scope, const struct run *run,
                             runs_confirmed_fn *fn, void *arg)
 {
-    struct confirmation *x = base_open(scope, sizeof *x, NULL);
+    struct confirmation *x = scope_open(scope, sizeof *x, NULL);
     struct runs_replication *c = runs_replication_find(n, run->id);
 
     *x = (struct confirmation){ .node = n,

@@ -97,7 +97,7 @@ static void on_hashes_compared(void *arg, const struct peer_call_end *end)
     }
     if (differing != 0) {
         CODE_PROBE(replica_differs_in_hash);
-        x->runs = base_alloc(scope_of(x), differing * sizeof *x->runs, NULL);
+        x->runs = scope_alloc(scope_of(x), differing * sizeof *x->runs, NULL);
     }
     for (size_t i = 0; i < d.len; i++) {
         if (d.differs[i]) {
@@ -203,7 +203,7 @@ struct runs_digest_search *runs_begin_digest_search(struct node *n, struct scope
                                                     uint32_t owner, job_store_runs_fn *fn,
                                                     void *arg)
 {
-    struct runs_digest_search *x = base_alloc(scope, sizeof *x, NULL);
+    struct runs_digest_search *x = scope_alloc(scope, sizeof *x, NULL);
 
     x->node = n;
     x->fn = fn;

@@ -70,7 +70,7 @@ void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t repli
         return;
     }
     if (c->refused_by == 0 && find_unstarted_fired_run(n, id, &run)) {
-        struct check *x = base_open(&n->scope, sizeof *x, NULL);
+        struct check *x = scope_open(&n->scope, sizeof *x, NULL);
         *x = (struct check){ n, id };
         /* This keeps the run from starting during the check: see runs_find_awaited_replica(). */
         c->refused_by = replica_node;

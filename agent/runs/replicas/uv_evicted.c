@@ -167,7 +167,7 @@ static void ask_for_room(struct node *n)
         const struct runs_contact *c = LIST_ITEM(pos, struct runs_contact, link);
         const struct member *m = c->evicted_bytes != 0 ? member_find_live_by_id(n, c->id) : NULL;
         if (m != NULL) {
-            struct room_question *x = base_open(&n->scope, sizeof *x, NULL);
+            struct room_question *x = scope_open(&n->scope, sizeof *x, NULL);
             *x = (struct room_question){ n, c->id };
             post_evictions(n, scope_of(x), m->name, NULL, 0, on_room_reported, x);
         }
@@ -234,7 +234,7 @@ static void on_evictions_applied(void *arg, int status, const struct job_store_g
 
 void runs_serve_evictions(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct hearing *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct hearing *x = scope_alloc(scope_of(q), sizeof *x, NULL);
     struct peer_about runs[JOB_EVICTIONS_MAX];
     struct err e = { .code = 0 };
 
@@ -285,6 +285,6 @@ void runs_evictions_tick(struct node *n)
 
 void runs_evictions_init(struct node *n)
 {
-    n->replicas->evictions = base_alloc(&n->scope, sizeof *n->replicas->evictions, NULL);
+    n->replicas->evictions = scope_alloc(&n->scope, sizeof *n->replicas->evictions, NULL);
     n->replicas->evictions->node = n;
 }

@@ -224,5 +224,5 @@ void runs_failover_tick(struct node *n)
 
 void runs_failover_init(struct node *n)
 {
-    n->replicas->failovers = base_alloc(&n->scope, sizeof *n->replicas->failovers, NULL);
+    n->replicas->failovers = scope_alloc(&n->scope, sizeof *n->replicas->failovers, NULL);
 }

@@ -154,7 +154,7 @@ static void ask_absent_owners(struct part *p)
             runs_id_list_contains(asked, asked_len, id)) {
             continue;
         }
-        struct absent_owner *owner = base_alloc(scope_of(x), sizeof *owner, NULL);
+        struct absent_owner *owner = scope_alloc(scope_of(x), sizeof *owner, NULL);
         *owner = (struct absent_owner){ p, id };
         asked[asked_len++] = id;
         x->pending++;
@@ -172,7 +172,7 @@ static void unlist_asking(void *arg)
 void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only, struct inquiry *v,
                              size_t len, void (*fn)(void *arg), void *arg)
 {
-    struct asking *x = base_open(scope, sizeof *x, NULL);
+    struct asking *x = scope_open(scope, sizeof *x, NULL);
 
     REQUIRE(len <= PEER_MSG_CHECK_MAX);
     *x = (struct asking){ .node = n, .only = only, .fn = fn, .arg = arg };
@@ -277,7 +277,7 @@ void runs_serve_run_states(struct node *n, struct query *q, struct str from, str
         runs_serve_digest(n, q, cluster_hash_node_name(from), body);
         return;
     }
-    struct answering *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    struct answering *x = scope_alloc(scope_of(q), sizeof(*x), NULL);
     if (peer_parse_attempt_list(body, x->v, PEER_MSG_CHECK_MAX, &x->len, &e) != 0) {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
@@ -293,7 +293,7 @@ void runs_serve_run_states(struct node *n, struct query *q, struct str from, str
             runs_replication_send_record(n, &now, x->asker);
             continue;
         }
-        struct record_read *one = base_alloc(scope_of(q), sizeof(*one), NULL);
+        struct record_read *one = scope_alloc(scope_of(q), sizeof(*one), NULL);
         *one = (struct record_read){ x, &x->v[i] };
         x->pending++;
         base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, on_record_read, one));

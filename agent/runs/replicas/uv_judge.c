@@ -258,7 +258,7 @@ static void release_judging(void *arg)
 void runs_judge_replicas(struct node *n, struct scope *scope, const struct run *runs, size_t len,
                          enum runs_judge_cause cause, runs_judged_fn *fn, void *arg)
 {
-    struct judging *x = base_open(&n->scope, sizeof *x, release_judging);
+    struct judging *x = scope_open(&n->scope, sizeof *x, release_judging);
 
     REQUIRE(len <= PEER_MSG_CHECK_MAX);
     *x = (struct judging){ .node = n, .cause = cause, .fn = fn, .arg = arg, .pending = 1 };
@@ -271,8 +271,8 @@ void runs_judge_replicas(struct node *n, struct scope *scope, const struct run *
             continue;
         }
         if (x->len == 0) {
-            x->runs = base_alloc(scope_of(x), len * sizeof *x->runs, NULL);
-            x->questions = base_alloc(scope_of(x), len * sizeof *x->questions, NULL);
+            x->runs = scope_alloc(scope_of(x), len * sizeof *x->runs, NULL);
+            x->questions = scope_alloc(scope_of(x), len * sizeof *x->questions, NULL);
         }
         x->runs[x->len] = runs[i];
         x->questions[x->len++] = q;

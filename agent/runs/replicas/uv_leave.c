@@ -130,7 +130,7 @@ static void ask_successors_to_adopt(struct runs_leave *l, const struct peer_abou
         if (to[first] == 0) {
             continue;
         }
-        struct hand_over *h = base_open(&l->node->scope, sizeof *h, NULL);
+        struct hand_over *h = scope_open(&l->node->scope, sizeof *h, NULL);
         h->leave = l;
         h->successor = to[first];
         for (size_t i = first; i < len && h->len < PEER_MSG_CHECK_MAX; i++) {
@@ -424,7 +424,7 @@ void runs_leave_cluster(struct node *n, uint64_t grace_ms, void (*fn)(void *arg)
     struct runs_leave *l = n->replicas->leave;
 
     if (l == NULL) {
-        l = n->replicas->leave = base_alloc(&n->scope, sizeof *l, NULL);
+        l = n->replicas->leave = scope_alloc(&n->scope, sizeof *l, NULL);
         *l = (struct runs_leave){ .node = n, .fn = fn, .arg = arg };
         l->say_ms = loop_now_ms(n->loop) + SAY_MS;
         roster_set_own_state(n, ROSTER_LEAVING);

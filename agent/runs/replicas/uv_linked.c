@@ -82,9 +82,9 @@ static void cache_output_file(struct node *n, const struct run *run, uint32_t ow
                           removal.name) != 0) {
         return;
     }
-    struct kept *k = base_open(&n->scope, sizeof *k, NULL);
+    struct kept *k = scope_open(&n->scope, sizeof *k, NULL);
     k->node = n;
-    k->removal = base_alloc(scope_of(k), sizeof removal, NULL);
+    k->removal = scope_alloc(scope_of(k), sizeof removal, NULL);
     *k->removal = removal;
     n->replicas->ahead.kept_outputs++;
     scope_timer_start(scope_of(k), &k->expiry, KEEP_MS, 0, expire_cached_outputs, k);
@@ -211,8 +211,8 @@ void runs_serve_file_link_request(struct node *n, struct query *q, struct str fr
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    struct linking *x = base_alloc(scope_of(q), sizeof *x, NULL);
-    *x = (struct linking){ q, base_alloc(scope_of(q), sizeof *x->job, remove_temporary_file) };
+    struct linking *x = scope_alloc(scope_of(q), sizeof *x, NULL);
+    *x = (struct linking){ q, scope_alloc(scope_of(q), sizeof *x->job, remove_temporary_file) };
     *x->job = (struct link_job){ .spool = n->dirs.spool, .outputs = n->dirs.outputs, .link = link };
     (void)snprintf(x->job->temporary, NAME_CAP, "linking-%llx",
                    (unsigned long long)sys_random_u64());

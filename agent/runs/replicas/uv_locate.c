@@ -194,7 +194,7 @@ static void on_local_record_read(void *arg, int status, const struct run *run, b
 static struct locating *create_search(struct node *n, struct scope *scope, struct ulid id,
                                       runs_locate_fn *fn, void *arg)
 {
-    struct locating *x = base_open(scope, sizeof(*x), NULL);
+    struct locating *x = scope_open(scope, sizeof(*x), NULL);
 
     *x = (struct locating){ .node = n, .id = id, .fn = fn, .arg = arg };
     return x;
@@ -337,7 +337,7 @@ static void on_run_located(void *arg, const char *name, const struct run *run)
 void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid id,
                               bool awaits_missing, runs_locate_fn *fn, void *arg)
 {
-    struct settling *x = base_open(scope, sizeof(*x), NULL);
+    struct settling *x = scope_open(scope, sizeof(*x), NULL);
 
     *x = (struct settling){ .node = n, .run.id = id, .fn = fn, .arg = arg };
     struct locating *search = create_search(n, scope_of(x), id, on_run_located, x);

@@ -14,7 +14,7 @@ static bool write_attempts_request(void *arg, const struct member *m, struct buf
 static bool read_attempt_list(void *arg, const struct cluster_reply *reply)
 {
     struct node *n = arg;
-    AUTO_MEM struct peer_about *v = base_new(PEER_MSG_LIST_MAX * sizeof *v, "a list of attempts");
+    AUTO_MEM struct peer_about *v = mem_zalloc(PEER_MSG_LIST_MAX * sizeof *v);
     size_t len = 0;
 
     if (reply->kind == CLUSTER_ANSWERED &&

@@ -176,7 +176,7 @@ static void on_handover_response(void *arg, const struct peer_call_end *end)
 static void hand_over_runs(struct moving *m, size_t first)
 {
     struct peer_about about[RUNS_MOVES_MAX];
-    struct hand_over *h = base_alloc(scope_of(m), sizeof *h, NULL);
+    struct hand_over *h = scope_alloc(scope_of(m), sizeof *h, NULL);
 
     *h = (struct hand_over){ .all = m, .successor = m->v[first].move.to[0] };
     for (size_t i = first; i < m->len; i++) {
@@ -287,7 +287,7 @@ static void send_all_runs(struct moving *m)
         if (x->active && x->move.kind != RUNS_MOVE_ADOPT) {
             send_run(m, x);
         } else if (x->active) {
-            adopt = adopt != NULL ? adopt : base_alloc(scope_of(m), m->len * sizeof *adopt, NULL);
+            adopt = adopt != NULL ? adopt : scope_alloc(scope_of(m), m->len * sizeof *adopt, NULL);
             adopt[adopt_len++] = x->run;
             x->active = false;
         }
@@ -320,14 +320,14 @@ static void on_record_read(void *arg, int status, const struct run *run, bool ow
 void runs_move_ended_runs(struct node *n, const struct runs_move *moves, size_t len,
                           runs_moved_fn *fn, void *arg)
 {
-    struct moving *m = base_open(&n->scope, sizeof *m + len * sizeof m->v[0], NULL);
+    struct moving *m = scope_open(&n->scope, sizeof *m + len * sizeof m->v[0], NULL);
 
     REQUIRE(len >= 1 && len <= RUNS_MOVES_MAX);
     m->node = n;
     m->fn = fn;
     m->arg = arg;
     m->len = m->pending = len;
-    m->runs = base_alloc(scope_of(m), len * sizeof *m->runs, NULL);
+    m->runs = scope_alloc(scope_of(m), len * sizeof *m->runs, NULL);
     for (size_t i = 0; i < len; i++) {
         m->v[i].all = m;
         m->v[i].move = moves[i];

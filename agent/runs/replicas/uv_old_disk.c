@@ -179,7 +179,7 @@ static void add_run_to_search(struct node *n, const struct run *run)
     struct runs_old_disk *x = n->replicas->old_disk;
 
     if (x->questions == NULL) {
-        x->questions = base_alloc(&n->scope, PEER_MSG_CHECK_MAX * sizeof *x->questions, NULL);
+        x->questions = scope_alloc(&n->scope, PEER_MSG_CHECK_MAX * sizeof *x->questions, NULL);
     }
     if (!x->is_searching && x->questions_len < PEER_MSG_CHECK_MAX) {
         x->questions[x->questions_len] = inquiry_make_question(run);
@@ -295,5 +295,5 @@ void runs_note_member_arrival(struct node *n)
 
 void runs_init_old_disk_check(struct node *n)
 {
-    n->replicas->old_disk = base_alloc(&n->scope, sizeof *n->replicas->old_disk, NULL);
+    n->replicas->old_disk = scope_alloc(&n->scope, sizeof *n->replicas->old_disk, NULL);
 }

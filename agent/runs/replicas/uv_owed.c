@@ -90,7 +90,7 @@ void runs_send_owed_records(struct node *n, uint32_t member)
 
     if (!contact->is_sent_owed_records) {
         contact->is_sent_owed_records = true;
-        struct sending *x = base_open(&n->scope, sizeof *x, NULL);
+        struct sending *x = scope_open(&n->scope, sizeof *x, NULL);
         *x = (struct sending){ .node = n, .sent.node = member };
         read_next_page(x, 0);
     }

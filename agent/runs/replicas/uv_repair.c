@@ -537,8 +537,8 @@ void runs_serve_replica_recheck(struct node *n, struct query *q, struct str from
 static void begin_repair_scan(struct node *n)
 {
     struct runs_repair *r = n->replicas->repair;
-    struct walk *w = base_open(&n->scope, sizeof *w, NULL);
-    struct job_disk *disks = base_alloc(scope_of(w), (member_count(n) + 1) * sizeof *disks, NULL);
+    struct walk *w = scope_open(&n->scope, sizeof *w, NULL);
+    struct job_disk *disks = scope_alloc(scope_of(w), (member_count(n) + 1) * sizeof *disks, NULL);
     size_t len = 0;
 
     w->node = n;
@@ -630,5 +630,5 @@ void runs_repair_tick(struct node *n)
 
 void runs_repair_init(struct node *n)
 {
-    n->replicas->repair = base_alloc(&n->scope, sizeof *n->replicas->repair, NULL);
+    n->replicas->repair = scope_alloc(&n->scope, sizeof *n->replicas->repair, NULL);
 }

@@ -204,8 +204,8 @@ static void store_replicas(void *arg)
 
 static void serve_records(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct holding *x = base_alloc(scope_of(q), sizeof(*x), NULL);
-    struct replicas_job *job = base_alloc(scope_of(q), sizeof(*job), free_received_replicas);
+    struct holding *x = scope_alloc(scope_of(q), sizeof(*x), NULL);
+    struct replicas_job *job = scope_alloc(scope_of(q), sizeof(*job), free_received_replicas);
     struct err e = { .code = 0 };
     bool files = false;
 
@@ -269,7 +269,7 @@ static void on_replicas_checked(void *arg, int status)
 
 static void serve_hash_list(struct node *n, struct query *q, uint32_t owner, struct str body)
 {
-    struct checking *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct checking *x = scope_alloc(scope_of(q), sizeof *x, NULL);
 
     if (peer_parse_hash_list(body, &x->list) != 0) {
         query_refuse(q, ANSWER_BAD_JSON,
@@ -280,7 +280,7 @@ static void serve_hash_list(struct node *n, struct query *q, uint32_t owner, str
     x->query = q;
     x->check =
         (struct job_replica_check){ .owner = owner, .hashes = x->list.v, .len = x->list.len };
-    x->check.others = base_alloc(scope_of(q), x->list.len * sizeof *x->check.others, NULL);
+    x->check.others = scope_alloc(scope_of(q), x->list.len * sizeof *x->check.others, NULL);
     base_asked(job_store_check_replicas(n->store, scope_of(q), &x->check, on_replicas_checked, x));
 }
 
@@ -348,7 +348,7 @@ static void on_record_read_for_location(void *arg, int status, const struct run 
 
 void runs_serve_run_location(struct node *n, struct query *q, struct str from, struct str body)
 {
-    struct where *x = base_alloc(scope_of(q), sizeof(*x), NULL);
+    struct where *x = scope_alloc(scope_of(q), sizeof(*x), NULL);
     struct peer_about about;
     struct err e = { .code = 0 };
     size_t len = 0;

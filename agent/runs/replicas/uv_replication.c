@@ -282,7 +282,7 @@ static void on_refused_run_deleted(void *arg, int status)
 static void delete_refused_run(struct runs_replication *c)
 {
     struct node *n = c->node;
-    struct forgetting *f = base_open(&n->scope, sizeof(*f), NULL);
+    struct forgetting *f = scope_open(&n->scope, sizeof(*f), NULL);
 
     *f = (struct forgetting){ .node = n, .id = c->id, .of_batch = c->batch_index != 0 };
     n->runs->batches.forgetting += f->of_batch ? 1 : 0;

@@ -536,7 +536,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
 
 static void request_run_document(struct runs_replication *c)
 {
-    struct asking *a = base_open(&c->node->scope, sizeof(*a), NULL);
+    struct asking *a = scope_open(&c->node->scope, sizeof(*a), NULL);
 
     *a = (struct asking){ .node = c->node, .id = c->id };
     c->asking = true;

@@ -65,7 +65,7 @@ static void store_mark(void *arg)
 void runs_record_only_start(struct node *n, struct scope *scope, const struct run *attempt,
                             runs_confirmed_fn *fn, void *arg)
 {
-    struct only_start *x = base_open(scope, sizeof *x, NULL);
+    struct only_start *x = scope_open(scope, sizeof *x, NULL);
 
     *x = (struct only_start){ .node = n,
                               .id = attempt->id,

@@ -137,8 +137,8 @@ static void on_witness_answered(void *arg)
 static void add_run_to_page(struct check *x, const struct run *run, size_t cap)
 {
     if (x->len == 0) {
-        x->runs = base_alloc(scope_of(x), cap * sizeof *x->runs, NULL);
-        x->questions = base_alloc(scope_of(x), cap * sizeof *x->questions, NULL);
+        x->runs = scope_alloc(scope_of(x), cap * sizeof *x->runs, NULL);
+        x->questions = scope_alloc(scope_of(x), cap * sizeof *x->questions, NULL);
     }
     x->runs[x->len] = *run;
     x->questions[x->len] = inquiry_make_question(run);
@@ -173,7 +173,7 @@ static void on_page_read(void *arg, int status, const struct run *runs, size_t l
 
 static struct check *create_check(struct node *n, enum subject subject, uint32_t witness)
 {
-    struct check *x = base_open(&n->scope, sizeof *x, NULL);
+    struct check *x = scope_open(&n->scope, sizeof *x, NULL);
 
     *x = (struct check){ n, subject, witness, loop_now_ms(n->loop),
                          .more = subject != UNFINISHED_AT_SUCCESSOR };

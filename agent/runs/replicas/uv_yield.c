@@ -234,7 +234,7 @@ static void on_ownership_loss_stored(void *arg, int status)
 
 void runs_yield_to_record(struct node *n, const struct run *stands)
 {
-    struct yielding *y = base_open(&n->scope, sizeof(*y), free_winning_record);
+    struct yielding *y = scope_open(&n->scope, sizeof(*y), free_winning_record);
     struct json_w w;
 
     runs_reclaim_if_running(n, stands);
@@ -253,7 +253,7 @@ void runs_yield_to_record(struct node *n, const struct run *stands)
 
 void runs_delete_replica(struct node *n, struct ulid id)
 {
-    struct yielding *y = base_open(&n->scope, sizeof(*y), free_winning_record);
+    struct yielding *y = scope_open(&n->scope, sizeof(*y), free_winning_record);
     char name[ULID_TEXT_CAP];
 
     y->node = n;

@@ -31,7 +31,7 @@ enum trigger_input_form {
 /* Embedded in a pool job. Callers use only the first five members. */
 struct trigger_input {
     struct buf out;
-    struct err error; /* -ENODATA: the current part does not suit the form; or -ENOMEM */
+    struct err error; /* -ENODATA: the current part does not suit the form */
     uint64_t items;   /* runs of the batch, for the forms that make a batch */
     bool has_text;    /* TRIGGER_INPUT_VALUES: an output was neither JSON nor empty */
     enum trigger_input_form form;

@@ -263,7 +263,7 @@ static void attach_pipeline_summary(const struct following *f, struct buf *summa
     end->exit_code = -1;
     pipelines_describe(f->node, f->view, (enum run_state)end->state,
                        base_tenant_of(f->node, str_of(f->what.job)), summary);
-    base_asked(buf_error(summary));
+    INSIST(buf_error(summary) == 0);
     s->payload = buf_str(summary);
     s->cause.payload = (struct run_payload){ .content_type = "application/json" };
     s->cause.end = end;
@@ -594,7 +594,7 @@ void triggers_write_fan_in_row(struct node *n, struct str key, struct str value)
 static struct following *create_pending_start(struct node *n, const struct triggers_follower *what,
                                               struct open_entry *entry)
 {
-    struct following *f = base_open(&n->scope, sizeof *f, NULL);
+    struct following *f = scope_open(&n->scope, sizeof *f, NULL);
 
     f->node = n;
     f->what = *what;
@@ -721,7 +721,7 @@ static void load_outbox_entry(struct node *n, const struct run *run,
 {
     struct triggers_after *a = get_after_trigger_state(n);
     struct run_outbox_entry named[TRIGGERS_AFTER_ENTRIES_MAX];
-    struct open_entry *x = base_open(&n->scope, sizeof *x, NULL);
+    struct open_entry *x = scope_open(&n->scope, sizeof *x, NULL);
     unsigned hidden = 0;
 
     *x = (struct open_entry){ .node = n,
@@ -853,7 +853,7 @@ static int start_after_triggers(struct node *n, void *arg, struct err *e)
     struct triggers_after *a = arg;
 
     a->node = n;
-    a->entries = base_alloc(&n->scope, sizeof *a->entries, free_outbox_entry_map);
+    a->entries = scope_alloc(&n->scope, sizeof *a->entries, free_outbox_entry_map);
     map_init(a->entries, WAITING_MAX, sys_random_u64(), sys_random_u64());
     triggers_init_waiting_ends(n);
     list_init(&a->waiting);

@@ -599,9 +599,9 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
                                                void (*fn)(void *arg), void *arg)
 {
     const struct trigger_after *a = args->after;
-    struct making *m = base_open(scope, sizeof *m, release_payload_builder);
-    struct copying *job =
-        base_alloc(scope_of(m), sizeof *job + a->jobs_len * sizeof(struct source), free_copy_state);
+    struct making *m = scope_open(scope, sizeof *m, release_payload_builder);
+    struct copying *job = scope_alloc(
+        scope_of(m), sizeof *job + a->jobs_len * sizeof(struct source), free_copy_state);
 
     *m = (struct making){ .node = n,
                           .spool_dir = n->dirs.spool,

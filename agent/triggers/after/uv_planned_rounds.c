@@ -147,7 +147,7 @@ static bool search_lacking_runs(struct triggers_fan_end *e, const struct trigger
             return false;
         }
         if (triggers_is_schedule_past(e->node, x->name, s, time.at_us)) {
-            struct search *search = base_open(scope_of(e), sizeof *search, NULL);
+            struct search *search = scope_open(scope_of(e), sizeof *search, NULL);
             *search = (struct search){ e, e->revisions, (uint8_t)row };
             e->ask_ms = now_ms + ASK_MS;
             (void)trigger_format_firing_key(str_of(x->name), str_of(s->common.id), time.at_us, key);

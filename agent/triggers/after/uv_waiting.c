@@ -163,7 +163,7 @@ void triggers_add_waiting_end(const struct run *run, const struct triggers_fan_e
 {
     char schedule[RUN_JOB_CAP];
     struct triggers_waiting *w = end->node->triggers->waiting;
-    struct triggers_fan_end *e = base_open(&end->node->scope, sizeof *e, NULL);
+    struct triggers_fan_end *e = scope_open(&end->node->scope, sizeof *e, NULL);
 
     *e = *end;
     list_init(&e->link);
@@ -198,7 +198,7 @@ static void release_waiting_ends(void *p)
 
 void triggers_init_waiting_ends(struct node *n)
 {
-    struct triggers_waiting *w = base_alloc(&n->scope, sizeof *w, release_waiting_ends);
+    struct triggers_waiting *w = scope_alloc(&n->scope, sizeof *w, release_waiting_ends);
 
     list_init(&w->held);
     list_init(&w->waiting);
