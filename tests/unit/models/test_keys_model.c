@@ -133,8 +133,7 @@ static void check_pair(struct explorer *e, const struct state *s, int i, int k)
     if (ulid_eq(have.id, come.id)) {
         explorer_require(e, run_has_other_document(&have, &come),
                          "the winner's document and payload replace the loser's");
-        if (job_replica_cmp(&have, &come) < 0)
-            have = come;
+        (void)job_replica_join(&have, &come);
         explorer_require(e, have.payload_checksum == have.revision && have.owner == have.revision,
                          "record and payload come from one creation");
     }
