@@ -118,7 +118,8 @@ struct job_replica {
     enum job_replica_said said;
     bool dropped;  /* after `gone`, `own` or a deletion: nothing of the run is left in the store */
     bool restored; /* if `own` was set: the store now has the ended record as this node's own */
-    bool doubled;  /* two owners each ended the run; the losing record is kept separately */
+    bool has_other_payload; /* the record that lost was another creation, whose payload must go */
+    bool doubled;          /* two owners each ended the run; the losing record is kept separately */
     uint8_t doubled_state; /* if so: the enum run_state of that record */
     /* Only the record that lost had a request to cancel the run. The replica here has the request
      * now, and the caller must send it to the run's owner. */

@@ -186,11 +186,17 @@ bool run_is_ended(const struct run *r)
     return (BIT(r->state) & RUN_STATES_ENDED) != 0;
 }
 
+bool run_has_other_payload(const struct run *a, const struct run *b)
+{
+    if (a->payload_checksum == 0 || b->payload_checksum == 0) { /* release 0.6.0 drops it */
+        return a->created_us != b->created_us && a->payload_bytes != b->payload_bytes;
+    }
+    return a->payload_checksum != b->payload_checksum;
+}
+
 bool run_has_other_document(const struct run *a, const struct run *b)
 {
-    /* Release 0.6.0 drops the checksum. */
-    if (a->payload_checksum != b->payload_checksum && a->payload_checksum != 0 &&
-        b->payload_checksum != 0) {
+    if (run_has_other_payload(a, b)) {
         return true;
     }
     return a->revision != b->revision || a->variant != b->variant ||

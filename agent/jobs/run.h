@@ -624,6 +624,7 @@ bool run_is_ended(const struct run *r);
  * The revision does not always tell: both sides of a network split can use one number. Another
  * payload counts too. */
 bool run_has_other_document(const struct run *a, const struct run *b);
+bool run_has_other_payload(const struct run *a, const struct run *b); /* of two creations */
 bool run_has_ended_unsuccessfully(const struct run *r); /* a cancelled run counts too */
 /* Resets an ended run to how it was just before it ended. This is for clients that must not see the
  * outcome before it is on disk. */

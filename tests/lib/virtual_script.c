@@ -278,7 +278,14 @@ static void on_answer(void *arg, const struct answer_error *error, const struct 
 
 void script_submit(size_t host, const char *key, struct script_answer *ret)
 {
+    script_submit_payload(host, key, STR(""), ret);
+}
+
+void script_submit_payload(size_t host, const char *key, struct str payload,
+                           struct script_answer *ret)
+{
     const struct runs_submit_args args = { .job = STR("job"),
+                                           .payload = payload,
                                            .idempotency_key = str_of(key),
                                            .request_hash = { key[0] != '\0' } };
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);

@@ -57,6 +57,9 @@ void script_apply(size_t host, const char *more);
 void script_apply_named(size_t host, const char *name, const char *more); /* a further job */
 /* These fill *ret when the node responds. `key` is an idempotency key, or "". */
 void script_submit(size_t host, const char *key, struct script_answer *ret);
+/* As with a web hook's delivery, the key's next request may have another payload. */
+void script_submit_payload(size_t host, const char *key, struct str payload,
+                           struct script_answer *ret);
 void script_cancel(size_t host, struct ulid id, struct script_answer *ret);
 void script_retry(size_t host, struct ulid id, struct script_answer *ret);
 /* Submits a run, and waits until it is accepted. */

@@ -1,8 +1,11 @@
 /* Idempotency keys whose owners or arbiters fail, on whole nodes (tests/lib/virtual_script.h). */
+#include "agent/base/uv_bodies.h"
 #include "agent/runs/keys/uv_claim.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
+
+#define NEVER_STARTS ",\"wait_for_node\":true,\"require\":[\"node.name=none\"]"
 
 static struct script_answer first, second;
 
@@ -59,14 +62,14 @@ SCENARIO(the_next_client_creates_a_run_that_is_gone_again)
 }
 
 /* n0 stores the key's run, and goes down before any replica node has it. */
-static void strand_key(void)
+static void strand_key(struct str payload)
 {
     script_begin(&(struct script_cluster){ test_seed("claim"), 3, 2, 1 });
-    script_apply(0, "");
+    script_apply(0, payload.n != 0 ? NEVER_STARTS : "");
     script_set_repair_after(20);
     script_intercept(0, 1, "replicate", VIRTUAL_HELD);
     script_intercept(0, 2, "replicate", VIRTUAL_HELD);
-    script_submit(0, "key", &first);
+    script_submit_payload(0, "key", payload, &first);
     SCRIPT_AWAIT(script_seen.requests == 1);
     script_pass(1);
     script_power_off(0);
@@ -77,7 +80,7 @@ static void strand_key(void)
 
 SCENARIO(the_first_creation_yields_to_one_of_another_revision)
 {
-    strand_key();
+    strand_key(STR(""));
     script_apply(1, ", \"timeout\": \"2h\"");
     const struct run again = script_accept(1, "key");
     assert_int_equal(again.revision, 2);
@@ -89,9 +92,38 @@ SCENARIO(the_first_creation_yields_to_one_of_another_revision)
     virtual_cluster_stop();
 }
 
+SCENARIO(the_first_creation_leaves_no_payload_for_the_second)
+{
+    static const size_t sizes[][2] = {
+        { 10, 20 }, { 10, 100000 }, { 100000, 10 }, { 100000, 100000 }, { 90000, 100000 }
+    };
+    static char bytes[2][100000];
+
+    memset(bytes[1], 'b', sizeof bytes[1]);
+    for (size_t i = 0; i < ARRAY_LEN(sizes); i++) {
+        AUTO_BODY struct body kept = { .form = BODY_NONE };
+        uint32_t checksum = 0;
+        strand_key((struct str){ bytes[0], sizes[i][0] });
+        script_submit_payload(1, "key", (struct str){ bytes[1], sizes[i][1] }, &second);
+        SCRIPT_AWAIT(second.came);
+        assert_int_equal(second.code, ANSWER_OK);
+        script_power_off(2);
+        virtual_node_start(&virtual_hosts[0]);
+        script_pass(90);
+        assert_int_equal(script_record(0, second.run.id).payload_checksum,
+                         second.run.payload_checksum);
+        assert_int_equal(bodies_open_payload(&virtual_hosts[0].node->dirs, second.run.id, &kept),
+                         0);
+        assert_int_equal(bodies_compute_checksum(&kept, &checksum), 0);
+        assert_int_equal(checksum, second.run.payload_checksum);
+        body_release(&kept);
+        virtual_cluster_stop();
+    }
+}
+
 SCENARIO(of_two_clients_that_find_a_run_gone_only_one_creates_it)
 {
-    strand_key();
+    strand_key(STR(""));
     for (size_t host = 1; host <= 2; host++) {
         script_intercept(host, 3 - host, "claim", VIRTUAL_DELIVERED);
     }

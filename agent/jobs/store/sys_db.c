@@ -336,6 +336,7 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_BODY_HAS] = "SELECT 1 FROM body WHERE id = ? AND kind = ? AND attempt = ?",
     [JOB_ST_BODY_DROP_ALONE] =
         "DELETE FROM body WHERE id = ? AND kind = ? AND attempt = ? AND alone > 0",
+    [JOB_ST_PAYLOAD_DROP] = "DELETE FROM body WHERE id = ? AND kind = 0",
     [JOB_ST_BODIES_DROP_FROM] =
         "DELETE FROM body WHERE id = ? AND kind > 0 AND attempt >= ? AND alone = 0",
     [JOB_ST_BODIES_DELETE] =

@@ -116,6 +116,14 @@ static int bodies_put(struct job_db *db, const struct job_replica *v)
     return r != 0 || v->output.n == 0 ? r : job_db_body_put(db, &output, v->output, 0);
 }
 
+static int drop_payload(struct job_db *db, const struct ulid *id)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_PAYLOAD_DROP);
+
+    job_db_bind_id(&u, id);
+    return sys_sqlite_run(&u);
+}
+
 /* ---- incoming records ---- */
 
 /* Turns this node's own run into a replica of the record `v`, which another owner wrote. */
@@ -235,6 +243,10 @@ static int merge(struct job_db *db, struct job_replica *v, const struct run *hav
     v->doubled_state = loser->state;
     v->owner_lacks_cancel =
         is_written && !run_is_ended(&joined) && joined.cancel_asked && !winner->cancel_asked;
+    v->has_other_payload = how.has_new_body && run_has_other_payload(have, &v->run);
+    if (v->has_other_payload && (r = drop_payload(db, &have->id)) != 0) {
+        return r;
+    }
     if (how.has_new_body && has_other_document && !v->full) {
         /* Nobody sends the document of a forwarded record, and this node must not go on as the
          * owner. So it keeps nothing of the run. */
@@ -356,6 +368,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
 
     v->doubled = false;
     v->restored = false;
+    v->has_other_payload = false;
     v->dropped = false;
     v->owner_lacks_cancel = false;
     v->former = 0;

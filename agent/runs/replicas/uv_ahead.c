@@ -128,22 +128,25 @@ bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint6
         fstatat(dirs->copies, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
         return false;
     }
-    if ((uint64_t)st.st_size != bytes) {
-        files_remove(dirs->copies, name); /* truncated by a power cut; the owner will resend it */
-        return false;
-    }
-    return true;
+    /* The file in copies/ may be of another creation, or truncated by a power cut. It is replaced
+     * only if the record wins. */
+    return (uint64_t)st.st_size == bytes ||
+           (fstatat(dirs->ahead, name, &st, 0) == 0 && (uint64_t)st.st_size == bytes);
 }
 
-void runs_end_storing_early_payload(struct node *n, struct ulid id, bool good)
+void runs_end_storing_early_payload(struct node *n, const struct job_replica *v, bool is_stored)
 {
-    struct ahead *a = find_early_payload(n, id);
+    struct ahead *a = find_early_payload(n, v->run.id);
     char name[ULID_TEXT_CAP];
 
-    if (a == NULL || --a->storing != 0 || !good) {
+    (void)base_id_text(v->run.id, name);
+    if (is_stored && v->full && v->said != JOB_REPLICA_REFUSED) {
+        (void)renameat(n->dirs.ahead, name, n->dirs.copies, name); /* mostly the same file */
+    }
+    if (a == NULL || --a->storing != 0 || !is_stored || v->said == JOB_REPLICA_WANTED) {
         return; /* keep the payload: the record may be sent again */
     }
-    files_remove(n->dirs.ahead, base_id_text(id, name));
+    files_remove(n->dirs.ahead, name);
     untrack_early_payload(a);
     (void)scope_end(scope_of(a));
 }

@@ -110,8 +110,9 @@ static void on_replicas_stored(void *arg, int status)
     for (size_t i = 0; i < x->job->copies.n; i++) {
         const struct job_replica *v = &x->job->copies.v[i];
         if (is_payload_sent_ahead(v)) {
-            runs_end_storing_early_payload(n, v->run.id,
-                                           status == 0 && v->said != JOB_REPLICA_WANTED);
+            runs_end_storing_early_payload(n, v, status == 0);
+        } else if (status == 0 && v->has_other_payload) {
+            files_remove(n->dirs.copies, base_id_text(v->run.id, id));
         }
     }
     for (size_t i = 0; status == 0 && i < x->job->copies.n; i++) {

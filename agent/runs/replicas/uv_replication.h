@@ -316,9 +316,9 @@ void runs_expire_early_payloads(struct node *n);
  */
 int runs_keep_early_payload(struct node *n, struct ulid id, const char *spool_name);
 /* Call these two functions before and after the store writes a record whose payload was sent ahead
- * of it. `good`: the write succeeded. */
+ * of it. */
 void runs_begin_storing_early_payload(struct node *n, struct ulid id);
-void runs_end_storing_early_payload(struct node *n, struct ulid id, bool good);
+void runs_end_storing_early_payload(struct node *n, const struct job_replica *v, bool is_stored);
 /* Links a payload that was sent ahead into db/copies. Call it on a pool thread, between
  * runs_begin_storing_early_payload() and runs_end_storing_early_payload(). Returns false if the
  * payload is missing or incomplete. */

@@ -133,6 +133,9 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
     executor_let_go(n, stands->id);
     runs_stop_tracking_batch(n, stands->id);
     BASE_NOTIFY(n, run_let_go, n, stands->id);
+    if (v->has_other_payload) {
+        files_remove(n->dirs.spool, base_id_text(stands->id, id));
+    }
     if (v->said == JOB_REPLICA_DEMOTED && !is_same_end) {
         remove_attempt_dirs(n, &v->stands);
     }
