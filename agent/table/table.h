@@ -331,8 +331,9 @@ struct table_comparison {
     uint64_t answered_ms; /* when the member's last timely response to a query arrived; 0: never */
     bool is_current;      /* the member was active by that response */
     bool is_clock_measured;
-    int64_t ahead_ms;       /* how far the member's clock is ahead, if is_clock_measured */
-    int64_t heard_ahead_ms; /* the same by its last message, which may have been delayed */
+    int64_t ahead_ms;        /* how far the member's clock is ahead, if is_clock_measured */
+    int64_t heard_ahead_ms;  /* the same by its last message, which may have been delayed */
+    int64_t steady_ahead_ms; /* the same when its messages last agreed on it for seconds, or 0 */
 };
 struct table_comparison table_read_comparison(const struct table *t, struct str member);
 /* Returns how far this machine's clock is behind the majority of the members (negative: ahead), or

@@ -200,9 +200,15 @@ static void adopt_time(struct table *t, int64_t off_ms)
  * a wrong clock would have its writes refused by the others, or would refuse theirs. */
 void table_hear_time(struct table *t, struct table_peer *from, uint64_t wall)
 {
+    enum { JITTER_MS = 500, STEADY_MS = 5000 };
     int64_t said = wall < INT64_MAX / 4 ? (int64_t)wall : INT64_MAX / 4;
     int64_t off = said - (t->wall_ms - t->off_ms);
 
+    if (!from->said || llabs(off - from->off_ms) > JITTER_MS) {
+        from->off_changed_ms = t->now_ms;
+    } else if (t->now_ms - from->off_changed_ms >= STEADY_MS) {
+        from->steady_off_ms = off;
+    }
     from->off_ms = off;
     from->said = true;
     if (has_majority(t, off)) {

@@ -512,8 +512,9 @@ static void init_planned_schedule(const struct trigger_plan *p, struct plan_job 
     } else {
         e->since_us = p->now_us;
     }
-    if (!is_too_far_in_future(p, s->since_us)) {
-        e->since_us = old != NULL ? pick_later_time(e->since_us, s->since_us) : s->since_us;
+    const int64_t since_us = s->since_us - s->since_ahead_us;
+    if (!is_too_far_in_future(p, since_us)) {
+        e->since_us = old != NULL ? pick_later_time(e->since_us, since_us) : since_us;
     }
     e->resumed_us =
         is_too_far_in_future(p, s->common.resumed_us) ? p->now_us : s->common.resumed_us;

@@ -1,0 +1,24 @@
+/* Schedules on nodes whose clocks differ by less than a minute (tests/lib/virtual_script.h). */
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+enum { HOSTS = 3, SECONDS = 20, PERIOD_S = 2 };
+
+SCENARIO(a_schedule_begins_when_it_is_applied_whatever_the_clock_there)
+{
+    for (size_t i = 0; i < 2 * (size_t)HOSTS; i++) {
+        script_begin(&(struct script_cluster){ test_seed("clocks"), HOSTS, 2, 1 });
+        virtual_hosts[i % HOSTS].wall_off_us = i < HOSTS ? 40000000 : -40000000;
+        script_pass(90);
+        script_apply(i % HOSTS, ",\"triggers\":{\"schedules\":[{\"cron\":\"*/2 * * * * *\"}]}");
+        for (unsigned s = 0; s < SECONDS; s++) {
+            script_pass(1);
+            for (size_t host = 0; host < HOSTS; host++) {
+                script_finish(host);
+            }
+        }
+        assert_in_range(script_seen.starts, SECONDS / PERIOD_S - 1, SECONDS / PERIOD_S + 1);
+        virtual_cluster_stop();
+    }
+}
