@@ -380,6 +380,10 @@ static void host_make(uint32_t i)
     rng_init(&h->rng, rng_u64(virtual_rng()));
     uint64_t off_us = all.opt.seed % 3 == 0 ? 15000000 : 200000; /* some clusters' clocks are bad */
     h->wall_off_us = (int64_t)virtual_between(0, 2 * off_us) - (int64_t)off_us;
+    const char *skew_s = getenv("CLOCK_SKEW");
+    if (skew_s != NULL) {
+        h->wall_off_us = strtoll(skew_s, NULL, 10) * (i % 2 == 0 ? 500000 : -500000);
+    }
     list_init(&h->asked);
     list_init(&h->boxes);
     INSIST(mkdir(path, 0700) == 0);
