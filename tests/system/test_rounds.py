@@ -41,6 +41,15 @@ def test_a_failed_time_fails_its_round_until_it_is_retried(node):  # noqa: F811
     assert list_triggers(node, "report")[0]["skipped"] == 2
 
 
+def test_a_new_run_of_a_failed_branch_repeats_its_round(node):  # noqa: F811
+    put_jobs(node, 'test "$AGENT_JOB $AGENT_TRIGGER" != "rates schedule"',
+             rates="0 1 1 * *", orders="0 2 1 * *")
+    rates, orders = fire(node, "rates", "01-01T01:00"), fire(node, "orders", "01-01T02:00")
+    assert list_reports(node, 1) == ["input"]
+    node.cli("retry", "--new", rates)
+    assert list_reports(node, 2)[1:] == [[runs_of(node, "rates")[0]["id"], orders]]
+
+
 def test_a_paused_time_fails_its_round_and_shifts_nothing(node):  # noqa: F811
     def list_rounds():
         return [r for r in runs_of(node, "report")[::-1] if r["ended_at"]]

@@ -159,6 +159,14 @@ void triggers_advance_waiting_ends(struct node *n)
     check_held_end(n);
 }
 
+/* `agent retry --new` keeps the planned time of the run that it repeats. */
+static bool is_repeat(const struct run *run)
+{
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
+
+    return run->trigger == RUN_TRIGGER_API && cause.state.n != 0 && str_eqs(cause.job, run->job);
+}
+
 void triggers_add_waiting_end(const struct run *run, const struct triggers_fan_end *end)
 {
     char schedule[RUN_JOB_CAP];
@@ -173,6 +181,9 @@ void triggers_add_waiting_end(const struct run *run, const struct triggers_fan_e
         e->planned_us = run->scheduled_us;
         e->is_backfill =
             !triggers_is_firing_of_schedule(run, str_of(run_read_trigger_id(run, schedule)));
+    } else if (is_repeat(run) && run->scheduled_us % SECOND_US == 0) {
+        e->planned_us = run->scheduled_us;
+        e->is_backfill = true;
     }
     if (list_empty(&w->held) && fitness_may_start_runs(e->node)) {
         advance_end(e);
