@@ -571,8 +571,10 @@ static void die(struct virtual_host *h)
     world.deaths += h->is_runner ? 0 : 1;
     world.n->outlasted++;
     pass_seconds(NOTICED_S);
-    /* Survivors that are a minority wait for the operator. */
-    if (world.has_minority_wait && world.deaths > count_up()) {
+    /* Survivors that are a minority, or the second of two halves, wait for the operator. */
+    const struct virtual_host *survivor = hosts[hosts[0] == h ? len - 1 : 0];
+    if (world.has_minority_wait && (world.deaths > count_up() ||
+                                    (survivor != h && fitness_is_in_second_half(survivor->node)))) {
         for (uint32_t i = 0; i < len; i++) {
             if (hosts[i] != h) {
                 activate_node(hosts[i]);

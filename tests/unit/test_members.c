@@ -5,6 +5,7 @@
 #include "agent/base/uv_base_internal.h"
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_cluster_internal.h"
+#include "agent/cluster/uv_roster_internal.h"
 #include "agent/jobs/document/job_parse_internal.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "agent/runs/uv_runs_internal.h"
@@ -228,8 +229,10 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
     const struct member slow = { .name = "slow", .state = GOSSIP_ALIVE, .alive = true };
     struct run run = { .id = { { 1 } }, .batch_len = 2, .batch_index = 1, .replica_nodes_len = 1 };
     struct some s = { .n = NULL };
+    static struct roster roster;
 
     some_new(&s);
+    s.cluster.roster = &roster;
     s.n->dirs.spool = -1;
     s.replicas.on_event = count_refusal;
     list_init(&s.replicas.list);
