@@ -170,7 +170,7 @@ bool spec_fail_on_full_disk(const struct run *run, bool reports_no_space, struct
     char size[24];
 
     if (r->reason != RUN_REASON_EXIT && r->reason != RUN_REASON_SIGNAL &&
-        r->reason != RUN_REASON_TIMEOUT) {
+        r->reason != RUN_REASON_TIMEOUT && r->reason != RUN_REASON_QUOTA) {
         return false;
     }
     /* A run that has only come near the limit is better repeated, but must not fail for that. */

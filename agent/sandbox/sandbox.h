@@ -119,6 +119,11 @@ struct sandbox_limits {
     uint64_t log_bytes;    /* stderr kept: the first and the last half. 1 KiB or more */
 };
 
+/* When init ends a worker for its disk. A worker outlives its runs, so a file that was cut at its
+ * start or between runs would spoil all later ones. */
+enum sandbox_disk_guard { SANDBOX_GUARD_NEVER, SANDBOX_GUARD_FULL, SANDBOX_GUARD_NEARLY_FULL };
+#define SANDBOX_DISK_WAS_FULL "its worker's disk was full" /* the result's text then */
+
 /* The image's and the job's wishes, already joined (image config, then job document). Strings are
  * NUL-terminated; NULL stands for "". */
 struct sandbox_spec {
@@ -154,6 +159,7 @@ struct sandbox_spec {
      * are one pipe that the agent reads. init keeps only what is left in there at the end, as
      * stderr. */
     enum sandbox_door door;
+    enum sandbox_disk_guard disk_guard;
     bool pty; /* SANDBOX_DOOR_TERMINAL: the job gets a pseudo-terminal instead of three pipes */
     /* TCP ports of the sandbox's 127.0.0.1. The agent gets a listening socket for each. */
     uint16_t ports[SANDBOX_PORTS_MAX];

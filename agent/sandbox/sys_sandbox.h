@@ -416,7 +416,7 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
  * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
 void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *r, bool hits);
 /* Updates r's disk peaks, and returns the microseconds until the next call is due. */
-uint64_t sandbox_hits_sample_disk(struct sandbox_result *r);
+uint64_t sandbox_hits_sample_disk(const struct sandbox_spec *spec, struct sandbox_result *r);
 /* For a worker's init. After sandbox_hits_watch_log(), each write to the log raises SIGIO if the
  * worker has a cache. sandbox_hits_note_full_cache() then updates r's fullest cache, and records
  * in the file `exit` when a cache was last full. */

@@ -877,6 +877,13 @@ def test_a_busy_workers_answer_reaches_the_next_agent(job, host, kind):
     assert ended.answer["count"] == 2 or ended.worker != worker or ended["attempt"] > 1, ended
 
 
+def test_a_worker_that_exits_over_its_broken_connection_does_not_fail_its_run(job, host):
+    run, _ = job().paused(exit=1)
+    restart(host, faults.kill_agent)
+    (ended,) = finish([host], host, run)
+    assert (ended["attempt"], ended["exit_code"]) == (2, 1)
+
+
 def test_a_deadline_holds_over_a_kill(job, host):
     j = job(timeout="1s")
     run, worker = j.paused()

@@ -337,6 +337,10 @@ static void judge_disk(const struct invocation *v, bool reports_no_space, struct
         l->on_disk = l->disk_learned = true;
         l->disk_bytes = v->disk_bytes;
     }
+    if (result->reason == RUN_REASON_SIGNAL &&
+        str_eqs(str_of(result->detail), SANDBOX_DISK_WAS_FULL)) {
+        result->reason = RUN_REASON_QUOTA;
+    }
     (void)attempt_end_disk(v->attempt, v->end.mem_shmem, reports_no_space, result, detail);
 }
 
@@ -488,6 +492,9 @@ void invocation_worker_ended(struct invocation *v, const struct sandbox_ended *s
         invocation_lost(v, "its worker was ended");
     } else if (!answered && v->resumed && str_starts(str_of(r->text), SANDBOX_EXTENSION_ENDED)) {
         invocation_lost(v, "the agent was restarted, and an extension of its worker ended");
+    } else if (!answered && v->resumed && r->reason == SANDBOX_EXIT && r->hits == 0) {
+        /* The restart has broken the worker's connection, and few clients survive that. */
+        invocation_lost(v, "the agent was restarted, and its worker ended without an answer");
     } else if (!answered && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
         set_outcome(v, SANDBOX_EXIT, 1, "its worker ended without an answer");
     } else if (!answered) {

@@ -103,11 +103,25 @@ static uint64_t compute_safe_us(const struct statfs *s)
     return s->f_files != 0 ? MIN(by_bytes, s->f_ffree * US_PER_FILE) : by_bytes;
 }
 
-uint64_t sandbox_hits_sample_disk(struct sandbox_result *r)
+static uint8_t check_guard(const struct sandbox_spec *spec, const struct statfs *s)
+{
+    const uint64_t size = s->f_blocks * (uint64_t)s->f_bsize;
+    const uint64_t used = size - s->f_bfree * (uint64_t)s->f_bsize;
+
+    if ((spec->limits.on_disk && is_ext4_full(s)) ||
+        (spec->disk_guard == SANDBOX_GUARD_NEARLY_FULL && sandbox_is_nearly_full(used, size))) {
+        return SANDBOX_HIT_DISK;
+    }
+    return hits_of(s, SANDBOX_HIT_DISK);
+}
+
+uint64_t sandbox_hits_sample_disk(const struct sandbox_spec *spec, struct sandbox_result *r)
 {
     struct statfs s = {};
 
-    (void)read_root(r, &s);
+    if (read_root(r, &s) && spec->disk_guard != SANDBOX_GUARD_NEVER) {
+        r->hits |= check_guard(spec, &s);
+    }
     return sandbox_get_disk_pause_us(compute_safe_us(&s), r->disk_peak_bytes,
                                      s.f_blocks * (uint64_t)s.f_bsize);
 }

@@ -354,9 +354,10 @@ static void init_started(struct init *in)
     in->result.setup_us = at - in->job->start.arrival_us;
     in->report_us = at + REPORT_AFTER_US;
     in->lease = in->job->start.lease;
-    /* A worker's progress file is not polled, so that an idle worker's init never wakes. */
+    /* A worker's progress file is not polled, so an idle worker's init wakes only to guard its
+     * disk. */
     in->progress_us = !sandbox_door_is_workers(in->job->spec.door) ? at + PROGRESS_US / 4 : 0;
-    in->disk_us = in->progress_us;
+    in->disk_us = in->job->spec.disk_guard != SANDBOX_GUARD_NEVER ? at : in->progress_us;
     if (in->job->spec.limits.timeout_ms != 0) {
         in->deadline_us = at + in->job->spec.limits.timeout_ms * 1000;
     }
@@ -545,7 +546,11 @@ static int init_timers(struct init *in)
         sandbox_hits_check(&in->job->spec, &in->result, false);
     }
     if (in->disk_us != 0 && now >= in->disk_us) {
-        in->disk_us = now + sandbox_hits_sample_disk(&in->result);
+        in->disk_us = now + sandbox_hits_sample_disk(&in->job->spec, &in->result);
+        if (in->job->spec.disk_guard != SANDBOX_GUARD_NEVER && in->result.hits != 0) {
+            sandbox_text(in->result.text, SANDBOX_DISK_WAS_FULL);
+            init_kill(in, SANDBOX_SIGNAL);
+        }
     }
     uint64_t next =
         earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->report_us));

@@ -2,6 +2,7 @@
 import pytest
 
 import faults
+from conftest import wait_until
 from data_jobs import needs_loop
 from worker_jobs import SLOTS, Job, Run, restart
 
@@ -29,13 +30,6 @@ def test_a_run_that_fills_the_disk_gets_a_worker_with_more(node, kind, orders):
     assert j.call().worker == first.worker
     node.cli("workers", "stop", first.worker)
     assert summarize(j.call(fill=40, **orders))[:2] == ("succeeded", 1)
-
-
-def test_a_disk_that_is_full_only_for_a_moment_is_seen(make_node):
-    node = make_node(sandbox__disk_bytes="256MiB", node__disk="2GiB")
-    j = Job(node, memory="1GiB")
-    j.call()
-    assert summarize(j.call(fill=260, tidy="go on")) == ("succeeded", 2, 1024)
 
 
 @pytest.mark.parametrize("worker", [None, {"max_runs": 1}])
@@ -67,3 +61,29 @@ def test_a_grown_worker_is_still_watched_after_a_restart(node):
     assert j.call().worker == worker
     large = j.call(fill=60, careless=True)
     assert large["state"] == "succeeded" and large["resources"]["disk_peak_bytes"] >= 60 * MIB
+
+
+@pytest.fixture
+def large_node(make_node):
+    """A smaller disk is sampled only each second."""
+    return make_node(sandbox__disk_bytes="256MiB", node__disk="2GiB")
+
+
+def test_a_disk_that_is_full_only_for_a_moment_is_seen(large_node):
+    j = Job(large_node, memory="1GiB")
+    j.call()
+    assert summarize(j.call(fill=260, tidy="go on")) == ("succeeded", 2, 1024)
+
+
+def test_a_worker_does_not_serve_what_was_cut_while_it_started(large_node):
+    j = Job(large_node, memory="1GiB", init={"fill": 260, "tidy": "go on"})
+    assert summarize(j.call()) == ("succeeded", 2, 1024)
+
+
+def test_a_worker_does_not_serve_what_was_cut_between_its_runs(large_node):
+    j = Job(large_node, memory="1GiB")
+    worker = j.call(later={"fill": 260, "tidy": "go on"}).worker
+    wait_until("the worker's thread pauses", lambda: faults.pausing([large_node]))
+    faults.go_on([large_node])
+    wait_until("the worker has ended", lambda: worker not in [w["id"] for w in j.workers()])
+    assert j.call().worker != worker
