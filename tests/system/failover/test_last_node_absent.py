@@ -20,7 +20,8 @@ def test_the_wait_names_only_the_absent_node_and_a_command_ends_it(own_cluster, 
     for node in c:
         node.stop()
     beta.start()
-    alpha.start()
+    alpha.start(wait=False)  # it is never ready if it learns of the wait before it serves
+    wait_until("alpha serves", lambda: alpha.log().count(" serves on ") == 2)
     wait_until("the absent node is named", lambda: "it does not reach 'gamma', and " in
                list_problems(alpha).get(("node_catching_up", "alpha"), {}).get("detail", ""))
     wait_until("it is missing", lambda: ("node_missing", "gamma") in list_problems(alpha))
