@@ -379,7 +379,7 @@ void route_offsets_fit(struct route_learn *l, struct route_span *spans, size_t l
             most++;
         }
     }
-    if (most > out->cap) {
+    if (out->nodes == NULL || most > out->cap) {
         route_offsets_release(out);
         out->nodes = mem_calloc(most, sizeof *out->nodes);
         out->kinds = mem_calloc(most, sizeof *out->kinds);

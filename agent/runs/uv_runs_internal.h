@@ -336,7 +336,7 @@ typedef void runs_claim_won_fn(void *arg, struct ulid id, int64_t claimed_us);
  * neither function, if this node is alone: then its own store knows all keys. */
 bool runs_claim_key(struct node *n, struct scope *scope, struct str key, const struct run *run,
                     runs_claim_won_fn *won, runs_claim_fn *fn, void *arg);
-void runs_claim_drop(struct node *n, struct str key, struct ulid run, int64_t claimed_us);
+void runs_claim_drop(struct node *n, struct str key, struct ulid run, int64_t at_us);
 
 /* -- uv_claim_move.c -- */
 /* Does a request here hold a key for that run, or ask the arbiters for one? */

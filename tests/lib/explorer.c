@@ -34,8 +34,9 @@ static uint32_t *slot_of(const struct explorer *e, const void *state)
     size_t mask = 2 * e->cap - 1;
     size_t i = map_hash(0, 0, state, e->state_size) & mask;
 
-    while (e->slots[i] != 0 && memcmp(state_at(e, e->slots[i] - 1), state, e->state_size) != 0)
+    while (e->slots[i] != 0 && memcmp(state_at(e, e->slots[i] - 1), state, e->state_size) != 0) {
         i = (i + 1) & mask;
+    }
     return &e->slots[i];
 }
 
@@ -47,17 +48,20 @@ static void grow(struct explorer *e)
     e->steps = mem_realloc(e->steps, e->cap * sizeof(*e->steps));
     mem_free(e->slots);
     e->slots = mem_calloc(2 * e->cap, sizeof(*e->slots));
-    for (size_t i = 0; i < e->len; i++)
+    for (size_t i = 0; i < e->len; i++) {
         *slot_of(e, state_at(e, i)) = (uint32_t)i + 1;
+    }
 }
 
 void explorer_offer(struct explorer *e, const void *next, const char *action, int who)
 {
-    if (e->len == e->cap)
+    if (e->len == e->cap) {
         grow(e);
+    }
     uint32_t *slot = slot_of(e, next);
-    if (*slot != 0)
+    if (*slot != 0) {
         return;
+    }
     memcpy(state_at(e, e->len), next, e->state_size);
     e->steps[e->len] = (struct step){ action, (uint32_t)e->current, who };
     *slot = (uint32_t)++e->len;
@@ -65,8 +69,9 @@ void explorer_offer(struct explorer *e, const void *next, const char *action, in
 
 void explorer_require(struct explorer *e, bool holds, const char *law)
 {
-    if (!holds && e->broken_law == NULL)
+    if (!holds && e->broken_law == NULL) {
         e->broken_law = law;
+    }
 }
 
 static void write_trace(const struct explorer *e, char *text, size_t size)
@@ -74,11 +79,13 @@ static void write_trace(const struct explorer *e, char *text, size_t size)
     const struct step *way[TRACE_MAX];
     size_t steps = 0;
 
-    for (size_t i = e->current; i != 0 && steps < TRACE_MAX; i = e->steps[i].from)
+    for (size_t i = e->current; i != 0 && steps < TRACE_MAX; i = e->steps[i].from) {
         way[steps++] = &e->steps[i];
-    for (size_t len = 0; steps-- > 0 && len < size;)
+    }
+    for (size_t len = 0; steps-- > 0 && len < size;) {
         len += (size_t)snprintf(text + len, size - len, "%s(%d) ", way[steps]->action,
                                 way[steps]->who);
+    }
 }
 
 struct exploration explore(const void *first, size_t state_size,

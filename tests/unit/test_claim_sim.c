@@ -124,19 +124,15 @@ SCENARIO(the_first_creation_leaves_no_payload_for_the_second)
 SCENARIO(of_two_clients_that_find_a_run_gone_only_one_creates_it)
 {
     strand_key(STR(""));
-    for (size_t host = 1; host <= 2; host++) {
-        script_intercept(host, 3 - host, "claim", VIRTUAL_DELIVERED);
-    }
+    virtual_hosts[1].disk_us = virtual_hosts[2].disk_us = 50000;
     script_submit(1, "key", &first);
     script_submit(2, "key", &second);
-    script_pass(1); /* each has lost to the old claim, and searches for its run */
-    for (size_t host = 1; host <= 2; host++) {
-        script_intercept(host, 3 - host, "claim", VIRTUAL_HELD);
-    }
-    script_pass(1);
-    for (size_t host = 1; host <= 2; host++) {
-        script_intercept(host, 3 - host, "claim", VIRTUAL_DELIVERED);
-    }
+    virtual_run(virtual_now_us() + 900000); /* each has lost to the old claim, and searches */
+    script_intercept(1, 2, "where", VIRTUAL_HELD);
+    script_intercept(2, 1, "where", VIRTUAL_HELD);
+    script_pass(1); /* so both searches end at once */
+    script_intercept(1, 2, "where", VIRTUAL_DELIVERED);
+    script_intercept(2, 1, "where", VIRTUAL_DELIVERED);
     SCRIPT_AWAIT(first.came && second.came);
     assert_int_equal(first.code, ANSWER_OK);
     assert_int_equal(second.code, ANSWER_OK);
@@ -144,6 +140,41 @@ SCENARIO(of_two_clients_that_find_a_run_gone_only_one_creates_it)
     assert_int_equal(run_owner(&first.run), run_owner(&second.run));
     script_pass(30);
     assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+static void on_claim_stored(void *arg, int status, const struct job_claim *claim)
+{
+    *(struct job_claim *)arg = *claim;
+}
+
+static struct job_claim store_claim(size_t host, struct job_claim claim)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    struct node *n = virtual_hosts[host].node;
+    struct job_claim result = { .is_known = false };
+
+    base_asked(job_store_claim(n->store, &n->scope, STR("key"), &claim, on_claim_stored, &result));
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(result.is_known);
+    return result;
+}
+
+SCENARIO(a_claim_outlasts_a_second_request_that_renews_it_and_dies)
+{
+    strand_key(STR(""));
+    const struct job_claim old = store_claim(1, (struct job_claim){ .how = JOB_CLAIM_LOOK });
+    script_submit(1, "key", &second);
+    virtual_run(virtual_now_us() + 300000);
+    for (size_t host = 1; host <= 2; host++) {
+        (void)store_claim(host, (struct job_claim){ .how = JOB_CLAIM_ASK,
+                                                    .run = old.known,
+                                                    .hash = { 1 },
+                                                    .at_us = old.known_us + 1 });
+    }
+    SCRIPT_AWAIT(second.came);
+    assert_int_equal(second.code, ANSWER_OK);
+    assert_true(ulid_eq(second.run.id, old.known));
     virtual_cluster_stop();
 }
 

@@ -3,6 +3,7 @@
 
 #include "agent/gossip/gossip.h"
 #include "agent/node/uv_node.h"
+#include "agent/triggers/after/round.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
@@ -150,12 +151,18 @@ TEST(a_round_stays_over_when_its_node_dies_right_after_the_start)
     virtual_cluster_stop();
 }
 
-static bool has_row(size_t host, const char *key)
+static bool has_full_round(size_t host)
 {
+    struct table_walk walk = { .type = TABLE_SCHEDULE };
     struct table_row_view row;
 
-    return table_get(table_core(virtual_hosts[host].node->table), TABLE_SCHEDULE, STR(""),
-                     str_of(key), &row);
+    while (table_next(table_core(virtual_hosts[host].node->table), &walk, &row)) {
+        const struct trigger_round round = trigger_round_decode(row.value);
+        if (str_ends(row.key, ":count:1") && trigger_round_list_fit_jobs(&round) == 3) {
+            return true;
+        }
+    }
+    return false;
 }
 
 TEST(a_job_starts_when_the_node_of_the_last_end_dies_between_its_rows)
@@ -164,7 +171,7 @@ TEST(a_job_starts_when_the_node_of_the_last_end_dies_between_its_rows)
     run_through(1, "left");
     virtual_hosts[0].disk_us = SECOND_US / 10;
     submit(0, "right");
-    for (unsigned ms = 0; !has_row(1, "both/after:0:1"); ms++) {
+    for (unsigned ms = 0; !has_full_round(1); ms++) {
         assert_true(ms < 10000);
         virtual_run(virtual_now_us() + 1000);
     }

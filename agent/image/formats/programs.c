@@ -402,7 +402,7 @@ void image_programs_find(const struct str *indexes, size_t n, const struct image
     for (size_t i = 0; rc == 0 && i < n; i++) {
         rc = layer_read(&f, indexes[i], (int)i);
     }
-    if (rc == 0 && (rc = places_join(&f)) == 0) {
+    if (rc == 0 && places_join(&f) == 0) {
         facts.features = 0;
         facts_find(&f, &facts);
     }

@@ -548,7 +548,7 @@ static void handle_vote(struct question *q, const struct job_claim *answer)
     q->reply = answer != NULL && answer->granted ? REPLY_GRANTED : REPLY_OTHER;
     const enum job_claim_vote vote = job_claim_judge_vote(
         &x->claim, x->seen_us, answer != NULL && answer->is_known ? answer : NULL);
-    if (vote == JOB_CLAIM_UNOPPOSED) {
+    if (answer == NULL || vote == JOB_CLAIM_UNOPPOSED) {
         continue_voting_round(x);
         return;
     }

@@ -244,7 +244,7 @@ static struct exploration explore_variant(enum variant variant)
 {
     struct state first = {};
 
-    for (uint8_t i = 0; i < REQUESTS; i++) {
+    for (uint8_t i = 0; i < (uint8_t)REQUESTS; i++) {
         first.requests[i] = (struct request){ .own = { i + 1, i }, .seen = i };
     }
     const struct exploration result = explore(&first, sizeof first, expand, &variant);

@@ -226,7 +226,7 @@ static void offer_event(struct play *p, struct world *w, const char *action, uns
 
 static void offer_repair(struct play *p, struct world *w, const char *action, unsigned i)
 {
-    if (memcmp(w, p->from, sizeof *w) != 0) {
+    if (memcmp((const char *)w, (const char *)p->from, sizeof *w) != 0) {
         p->is_calm = false;
         offer_event(p, w, action, i);
     }

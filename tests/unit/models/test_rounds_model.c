@@ -166,7 +166,8 @@ static void submit(const struct world *w, struct state *s, size_t i)
     }
     const struct run_inputs inputs = { .runs = { id_of(run[0]), id_of(run[1]) }, .len = JOBS };
     take_step(e, &entry,
-              w->times[i] != 0 ? TRIGGER_ROUND_CLOSE : trigger_round_settle(&entry, &inputs), NULL);
+              w->times[i] != 0 ? TRIGGER_ROUND_CLOSE : trigger_round_settle(&entry, &inputs),
+              &inputs);
 }
 
 static unsigned count_uses(const struct state *s, size_t i)
@@ -209,7 +210,7 @@ static void check_laws(struct explorer *x, const struct world *w, const struct s
 
 static void offer_crashes(struct explorer *x, const struct state *s, size_t i)
 {
-    for (uint8_t owner = 0; owner < NODES; owner++) {
+    for (uint8_t owner = 0; owner < (uint8_t)NODES; owner++) {
         for (int has_number = 0; has_number < 2; has_number++) {
             struct state next = *s;
             next.crashes++;
