@@ -129,7 +129,7 @@ const struct token *token_table_find(const struct token_table *t,
 bool token_expired(const struct token *t, int64_t now_us);
 /* Parses one line of a token file. Fails with -EINVAL and a message. */
 int token_line_parse(struct str line, struct token *ret, struct err *e);
-/* Returns an empty table, or */
+/* Returns an empty table. */
 struct token_table *token_table_new(void);
 /* Adds a copy of the token. Returns 0, -EEXIST if its name or hash is already in the table or
  * -E2BIG. */

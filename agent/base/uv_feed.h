@@ -46,7 +46,7 @@ struct feed_event {
     struct str text;  /* the event: JSON, on one line */
 };
 /* Registers a reader. fn is called from the loop when there are new events, and may close readers.
- * feed_open() returns */
+ */
 struct feed_reader;
 struct feed_reader *feed_open(struct node *n, void (*fn)(void *arg), void *arg);
 struct feed_reader *feed_close(struct feed_reader *r); /* NULL is fine; returns NULL */

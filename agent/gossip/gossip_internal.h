@@ -50,7 +50,7 @@ struct gossip_pool {
     struct map map;
 };
 
-/* Interns s (at most 65535 bytes) and returns a new reference, or */
+/* Interns s (at most 65535 bytes) and returns a new reference. */
 struct gossip_str *gossip_str_get(struct gossip_pool *p, struct str s);
 /* Looks up an interned string without adding a reference. */
 struct gossip_str *gossip_str_find(const struct gossip_pool *p, struct str s);

@@ -218,7 +218,7 @@ struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct st
 uint64_t trigger_hash_schedule_name(struct str job, struct str name);
 
 const char *trigger_after_get_outcome_name(enum trigger_after_on v);
-/* Returns a copy of a->when that outlives the document, or */
+/* Returns a copy of a->when that outlives the document. */
 struct trigger_when *trigger_after_copy_condition(const struct trigger_after *a);
 
 /* Does the topic of a message match an MQTT topic filter ('+' one level, '#' the rest; topics that

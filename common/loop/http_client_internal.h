@@ -183,7 +183,7 @@ struct http_client {
 /* Sets a deadline ms from now. */
 void http_client_due(struct http_client *c, struct http_due *due, uint64_t ms);
 void http_client_due_clear(struct http_client *c, struct http_due *due);
-/* Returns a new reference to the call's destination, creating it if needed, or */
+/* Returns a new reference to the call's destination, creating it if needed. */
 struct http_place *http_client_place(struct http_client *c, const struct http_call *call);
 /* Assigns waiting calls to idle or new connections, as far as the limit allows. */
 void http_place_dispatch(struct http_place *p);

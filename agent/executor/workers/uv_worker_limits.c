@@ -12,7 +12,8 @@
 
 enum {
     ANSWER_US = 1000 * 1000, /* how long an answered run waits for the launcher */
-    /* The end of a longer run is sampled, for its record. A learned disk needs a closer peak. */
+    /* After a run of this length the disk is read, so that the record has the run's peak. The limit
+     * is lower on a learned disk, because the peak sizes the job's next disk. */
     SAMPLED_RUN_US = 20 * 1000,
     SAMPLED_LEARNED_RUN_US = 1000,
 };

@@ -3,8 +3,8 @@
  * deliveries, firings of schedules.
  *
  *   ask one arbiter ─ granted ─> ask the others ─ a quorum has granted it ─> the key is ours
- *          └──────────────────────────┴─ another run has the key ─ its record is found ─> replayed
- *                     no live node has that run ─ the claim is renewed ─> we create it under its id
+ *          └──────────────────────────┴─ another run has the key ─ it is found ─> replayed
+ *                  no live node has that run ─ the claim is renewed ─> we create it under its id
  *
  * A key's arbiters are the first three nodes in the roster's order for the key. Of two simultaneous
  * requests the second loses at the first arbiter, and writes nothing. Missing arbiters are not
@@ -72,7 +72,7 @@ struct claiming {
     bool is_contested;       /* a voter of this round has answered JOB_CLAIM_CONTESTED */
     bool is_creating;        /* this request may still create the run `claim.run` */
     /* If the key names a run that may be only on nodes that are down, the result is
-     * ANSWER_KEY_IN_FLIGHT. Without this flag the new run gets the key. */
+     * ANSWER_KEY_IN_FLIGHT. Without this flag that run is created again. */
     bool awaits_missing;
     unsigned waits, rounds;
     struct scope_timer again;
