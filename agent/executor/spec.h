@@ -126,9 +126,10 @@ void spec_data_env(const struct spec_input *in, struct buf *out);
 bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s);
 /* For a disk that nobody declared: returns true if the attempt has filled it. Many programs ignore
  * a failed write, so an exit with 0 then becomes a failure, whose detail points into dst.
- * reports_no_space: the program has said so, and can write to no other file system. */
-bool spec_fail_on_full_disk(const struct run *run, bool reports_no_space, struct job_result *r,
-                            char dst[ERR_TEXT_MAX]);
+ * If the attempt has only come near the limit, or was refused a fallocate(), an exit with 0 stays
+ * and gets RUN_HIT_DISK: the run's owner then decides (job_core_judge_disk()). */
+bool spec_judge_full_disk(const struct run *run, bool was_refused, bool may_grow,
+                          struct job_result *r, char dst[ERR_TEXT_MAX]);
 struct spec_data_end {
     uint64_t in_memory_max; /* disks up to this size are a tmpfs, and so count as memory */
     uint64_t shared_bytes;  /* what the kernel counted in the run's tmpfs and shared memory */
@@ -144,7 +145,8 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
 bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job_result *r,
                            char dst[ERR_TEXT_MAX]);
 bool spec_reports_no_space(struct str log_end);
-bool spec_reports_full_disk(struct str log_end); /* and names no device, such as /dev/shm */
+/* Has the run written so much that its disk may have been full, although no sample shows that? */
+bool spec_may_have_filled_disk(const struct run_limits *l, const struct job_result *r);
 /* Names the full file system of a failed run that deleted its files before the sandbox's init saw
  * them. The run's log has to report the error, and the run has to have written enough. */
 void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,

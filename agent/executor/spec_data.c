@@ -162,8 +162,17 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
     }
 }
 
-bool spec_fail_on_full_disk(const struct run *run, bool reports_no_space, struct job_result *r,
-                            char dst[ERR_TEXT_MAX])
+/* Is a sampled peak so near the disk's size that the disk may have been full between two samples?
+ */
+static bool is_nearly_full(uint64_t peak, uint64_t size)
+{
+    const uint64_t margin_max = 16 << 20;
+
+    return peak + (size / 64 < margin_max ? size / 64 : margin_max) >= size;
+}
+
+bool spec_judge_full_disk(const struct run *run, bool was_refused, bool may_grow,
+                          struct job_result *r, char dst[ERR_TEXT_MAX])
 {
     const struct run_limits *l = &run->limits;
     const uint64_t peak = r->usage.counts[RUN_DISK_PEAK_BYTES];
@@ -173,17 +182,14 @@ bool spec_fail_on_full_disk(const struct run *run, bool reports_no_space, struct
         r->reason != RUN_REASON_TIMEOUT && r->reason != RUN_REASON_QUOTA) {
         return false;
     }
-    /* A run that has only come near the limit is better repeated, but must not fail for that. */
-    const bool may_be_full =
-        run->policy.retries_asked_max != 0 && sandbox_is_nearly_full(peak, l->disk_bytes);
-    /* A refused fallocate() writes nothing. */
-    const bool was_refused = reports_no_space && r->usage.hits == 0 && r->exit_code != 0;
-    if (may_be_full || was_refused ||
-        (l->on_disk ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes)) {
+    if (l->on_disk ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes) {
         r->usage.hits |= RUN_HIT_DISK;
     }
     if ((r->usage.hits & (RUN_HIT_DISK | RUN_HIT_FILES)) == 0) {
-        return false;
+        const bool is_in_doubt = may_grow && run->policy.retries_asked_max != 0 &&
+                                 (was_refused || is_nearly_full(peak, l->disk_bytes));
+        r->usage.hits |= is_in_doubt ? RUN_HIT_DISK : 0;
+        return is_in_doubt;
     }
     if (r->reason == RUN_REASON_EXIT && r->exit_code == 0) {
         r->reason = RUN_REASON_QUOTA;
@@ -201,9 +207,15 @@ bool spec_reports_no_space(struct str log_end)
     return str_contains(log_end, "o space left on device"); /* Go and Node.js write "no" */
 }
 
-bool spec_reports_full_disk(struct str log_end)
+bool spec_may_have_filled_disk(const struct run_limits *l, const struct job_result *r)
 {
-    return spec_reports_no_space(log_end) && !str_contains(log_end, "/dev/");
+    /* Files are charged as memory until they are written to a device. */
+    const uint64_t written =
+        r->usage.memory_peak_bytes + (l->on_disk ? r->usage.io_write_bytes : 0);
+    const bool is_sampled = l->disk_bytes >= SANDBOX_DISK_SAMPLED_BYTES;
+
+    return is_full(written, l->disk_bytes) &&
+           (!is_sampled || r->usage.counts[RUN_DISK_PEAK_BYTES] > l->disk_bytes / 2);
 }
 
 void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,
@@ -211,17 +223,14 @@ void spec_explain_no_space(const struct run_limits *l, const struct settings *s,
 {
     /* 0: /dev/shm is as large as the memory limit, which a run therefore reaches first. */
     const uint64_t shm = l->shm_bytes != 0 ? l->shm_bytes : s->sandbox.shm_bytes;
-    /* Files are charged as memory until they are written to a device. */
-    const uint64_t in_memory = r->usage.memory_peak_bytes;
-    const uint64_t written = in_memory + (l->on_disk ? r->usage.io_write_bytes : 0);
 
     if (!spec_reports_no_space(log_end)) {
         return;
     }
-    if (shm != 0 && str_contains(log_end, "/dev/shm") && in_memory >= shm) {
+    if (shm != 0 && str_contains(log_end, "/dev/shm") && r->usage.memory_peak_bytes >= shm) {
         r->usage.hits |= RUN_HIT_SHM;
         r->detail = "reached its limit of /dev/shm";
-    } else if (is_full(written, l->disk_bytes)) {
+    } else if (spec_may_have_filled_disk(l, r)) {
         r->usage.hits |= RUN_HIT_DISK;
         r->detail = "reached its limit of disk";
     }

@@ -244,19 +244,7 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
     return true;
 }
 
-static bool has_writable_mount(const struct attempt *a)
-{
-    const struct needs *n = a->doc != NULL ? a->doc->job->needs : NULL;
-
-    for (size_t i = 0; n != NULL && i < n->mounts_len; i++) {
-        if (!n->mounts[i].read_only) {
-            return true;
-        }
-    }
-    return a->doc == NULL;
-}
-
-bool attempt_end_disk(const struct attempt *a, uint64_t shared_bytes, bool reports_no_space,
+bool attempt_end_disk(const struct attempt *a, uint64_t shared_bytes, uint8_t hits,
                       struct job_result *r, char detail[ERR_TEXT_MAX])
 {
     const struct node *n = a->node;
@@ -272,22 +260,23 @@ bool attempt_end_disk(const struct attempt *a, uint64_t shared_bytes, bool repor
                            n->settings.routing.policy == SETTINGS_POLICY_LEARNED,
     };
     spec_data_explain(&a->run.limits, &end, r, detail);
+    const bool may_grow = may_have_disk(a) && !is_install(a);
     const bool is_cut =
         attempt_is_disk_unsaid(a) &&
-        spec_fail_on_full_disk(&a->run, reports_no_space && !has_writable_mount(a), r, detail);
-    r->disk_learned = a->run.limits.disk_learned || (r->files_killed && may_learn) ||
-                      (is_cut && may_have_disk(a) && !is_install(a));
+        spec_judge_full_disk(&a->run, (hits & SANDBOX_HIT_REFUSED) != 0, may_grow, r, detail);
+    r->disk_learned =
+        a->run.limits.disk_learned || (r->files_killed && may_learn) || (is_cut && may_grow);
     r->disk_bytes = capacity_disk_of(&a->run.limits);
     return is_cut;
 }
 
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
-                      bool reports_no_space, struct job_result *r, char detail[ERR_TEXT_MAX])
+                      struct job_result *r, char detail[ERR_TEXT_MAX])
 {
     struct node *n = a->node;
     AUTO_BUF struct buf resting = BUF_INIT(ERR_TEXT_MAX);
     const struct str devices = str_of(capacity_devices_of(n->executor->capacity, a->run.id));
-    const bool is_cut = attempt_end_disk(a, s->usage.end.mem_shmem, reports_no_space, r, detail);
+    const bool is_cut = attempt_end_disk(a, s->usage.end.mem_shmem, s->result.hits, r, detail);
     const bool good = r->reason == RUN_REASON_EXIT && r->exit_code == 0;
     const bool failed =
         !good && !is_cut && (r->reason == RUN_REASON_EXIT || r->reason == RUN_REASON_SIGNAL);

@@ -338,13 +338,13 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
 /* Returns true if nobody has declared the size of the attempt's disk. */
 bool attempt_is_disk_unsaid(const struct attempt *a);
 /* Adds the attempt's disk to its result. Returns true if it has filled a disk that nobody declared,
- * and *r is then no success. r->detail may point into `detail` afterwards. */
-bool attempt_end_disk(const struct attempt *a, uint64_t shared_bytes, bool reports_no_space,
+ * or may have. `hits` are the sandbox's. r->detail may point into `detail` afterwards. */
+bool attempt_end_disk(const struct attempt *a, uint64_t shared_bytes, uint8_t hits,
                       struct job_result *r, char detail[ERR_TEXT_MAX]);
 /* Adds the attempt's disk and devices to its result, and learns from them. r->detail may point into
  * `detail` afterwards. */
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
-                      bool reports_no_space, struct job_result *r, char detail[ERR_TEXT_MAX]);
+                      struct job_result *r, char detail[ERR_TEXT_MAX]);
 
 /* -- uv_memory.c -- */
 /* Returns the memory limit that the kernel enforces for a sandbox of this job. */

@@ -153,13 +153,8 @@ static struct str read_log_end(const struct attempt *a, const struct job_result 
 {
     const bool failed =
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
-    /* A program may also report a full disk, delete its files and exit with 0. A large disk is
-     * sampled often enough to show that; of a small one, only the run's memory may tell. */
-    const uint64_t size = a->run.limits.disk_bytes;
-    const uint64_t written = size >= SANDBOX_DISK_SAMPLED_BYTES
-                                 ? r->usage.counts[RUN_DISK_PEAK_BYTES]
-                                 : r->usage.memory_peak_bytes + r->usage.io_write_bytes;
-    const bool may_be_cut = written > size / 2;
+    /* A program may also report a full disk, delete its files and exit with 0. */
+    const bool may_be_cut = spec_may_have_filled_disk(&a->run.limits, r);
 
     return (failed || (may_be_cut && r->reason == RUN_REASON_EXIT)) && str_of(r->detail).n == 0
                ? read_stream_end(a, a->node->dirs.runs, SANDBOX_STDERR, r->log_bytes, text)
@@ -173,18 +168,6 @@ bool attempt_test_stream_end(const struct attempt *a, int dirfd, enum sandbox_st
     char text[LOG_END_BYTES];
 
     return test(read_stream_end(a, dirfd, stream, bytes, text));
-}
-
-/* Has the program said that it lacks space, and not of /dev/shm or /dev/full? One that failed with
- * an empty log may have said so on stdout. */
-static bool has_reported_full_disk(const struct attempt *a, const struct sandbox_result *r,
-                                   const struct job_result *result, struct str log_end)
-{
-    if (r->stderr_bytes == 0 && result->exit_code != 0) {
-        return attempt_test_stream_end(a, a->node->dirs.runs, SANDBOX_STDOUT, r,
-                                       spec_reports_full_disk);
-    }
-    return spec_reports_full_disk(log_end);
 }
 
 /* Builds the attempt's result from the launcher's report, and learns from it. */
@@ -226,7 +209,7 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     }
     (void)attempt_remove_full_cache(a, r->fullest_cache, spec_reports_no_space(log_end), ret,
                                     detail);
-    attempt_end_data(a, s, elapsed, has_reported_full_disk(a, r, ret, log_end), ret, detail);
+    attempt_end_data(a, s, elapsed, ret, detail);
     /* A program with an empty log may have printed its error to stdout. */
     if (spec_may_lack_network(&a->run.limits, ret) &&
         attempt_test_stream_end(a, n->dirs.runs,

@@ -119,10 +119,7 @@ struct sandbox_limits {
     uint64_t log_bytes;    /* stderr kept: the first and the last half. 1 KiB or more */
 };
 
-/* When init ends a worker for its disk. A worker outlives its runs, so a file that was cut at its
- * start or between runs would spoil all later ones. */
-enum sandbox_disk_guard { SANDBOX_GUARD_NEVER, SANDBOX_GUARD_FULL, SANDBOX_GUARD_NEARLY_FULL };
-#define SANDBOX_DISK_WAS_FULL "its worker's disk was full" /* the result's text then */
+#define SANDBOX_DISK_WAS_FULL "its worker's disk was full" /* the result's text, by guards_disk */
 
 /* The image's and the job's wishes, already joined (image config, then job document). Strings are
  * NUL-terminated; NULL stands for "". */
@@ -159,7 +156,9 @@ struct sandbox_spec {
      * are one pipe that the agent reads. init keeps only what is left in there at the end, as
      * stderr. */
     enum sandbox_door door;
-    enum sandbox_disk_guard disk_guard;
+    /* init ends the sandbox when its disk is full. A worker outlives its runs, so a file that was
+     * cut at its start or between runs would spoil all later ones. */
+    bool guards_disk;
     bool pty; /* SANDBOX_DOOR_TERMINAL: the job gets a pseudo-terminal instead of three pipes */
     /* TCP ports of the sandbox's 127.0.0.1. The agent gets a listening socket for each. */
     uint16_t ports[SANDBOX_PORTS_MAX];
@@ -271,6 +270,7 @@ enum sandbox_hit {
     SANDBOX_HIT_SHM = 8,   /* /dev/shm was full */
     /* With SANDBOX_OOM: killed below its own limit, because its node or its quota had no room. */
     SANDBOX_HIT_ROOM = 16,
+    SANDBOX_HIT_REFUSED = 32, /* a fallocate() asked for more than its file system had free */
 };
 
 struct sandbox_cache_fill {
@@ -285,7 +285,7 @@ struct sandbox_fullness {
     uint8_t hits; /* enum sandbox_hit: what is full now; processes were refused since its start */
     uint8_t percent[SANDBOX_FILLS];
     struct sandbox_cache_fill fullest_cache;
-    uint64_t disk_bytes, disk_files; /* in use now */
+    uint64_t disk_bytes, disk_files; /* in use now; with guards_disk, the most so far */
     uint64_t disk_safe_us;           /* the fastest writer takes so long to fill the disk */
 };
 
@@ -601,28 +601,7 @@ int sandbox_cgroup_try(const struct settings *s, struct err *e);
 int sandbox_agent_confine(struct err *e);
 
 enum { SANDBOX_DISK_SAMPLED_BYTES = 256 << 20 }; /* a smaller disk is sampled only each second */
-/* Is a sampled peak so near the disk's size that the disk may have been full between two samples?
- */
-static inline bool sandbox_is_nearly_full(uint64_t peak_bytes, uint64_t size_bytes)
-{
-    const uint64_t most = 16 << 20;
-
-    return peak_bytes + (size_bytes / 64 < most ? size_bytes / 64 : most) >= size_bytes;
-}
-
-/* A program may fill its disk, ignore a short write and delete the file, all within a second. So
- * the disk is sampled again before the fastest writer could have filled it (safe_us), until
- * the disk was seen nearly full. */
-static inline uint64_t sandbox_get_disk_pause_us(uint64_t safe_us, uint64_t peak_bytes,
-                                                 uint64_t size_bytes)
-{
-    enum { PAUSE_MIN_US = 2000, PAUSE_MAX_US = 1000000 };
-
-    if (size_bytes < SANDBOX_DISK_SAMPLED_BYTES || safe_us > PAUSE_MAX_US ||
-        sandbox_is_nearly_full(peak_bytes, size_bytes)) {
-        return PAUSE_MAX_US;
-    }
-    return safe_us > PAUSE_MIN_US ? safe_us : PAUSE_MIN_US;
-}
+/* After a worker's run of this length the agent reads the disk, for the run's record. */
+enum { SANDBOX_SAMPLED_RUN_US = 20 * 1000 };
 
 #endif

@@ -149,6 +149,7 @@ struct sandbox_job {
     int fd[SPAWN_FDS_MAX];
     /* the run's disk, mounts and devices (sys_data.h); NULL: none */
     struct attachments *attachments;
+    int listener; /* of the seccomp filter, which a slot's sandboxes have in turn; or -1 */
     /* The members below are used from the set-up process on. */
     int null_fd;
     int uts;        /* the sandbox's UTS namespace, or -1 */
@@ -337,8 +338,8 @@ int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e);
 /* Loads a filter built without FILTER_GATED. Needs no_new_privs or root's privileges. */
 int sandbox_filter_load(const struct sock_fprog *filter, struct err *e);
 /* Loads a FILTER_GATED filter, with a new random key for the calls that build sandboxes. Afterwards
- * only sandbox_seccomp_key() knows that key. */
-int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e);
+ * only sandbox_seccomp_key() knows that key. *ret_listener is for sandbox_fallocate_serve(). */
+int sandbox_filter_load_gated(const struct sock_fprog *filter, int *ret_listener, struct err *e);
 
 /* sys_ipc.c: moves the caller into a new IPC namespace, unless its current one is empty. No process
  * of a run may be alive. *queues is the directory of the namespace's message queues. It is -1 at
@@ -415,16 +416,21 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
 /* Updates r's disk peaks from the current usage of the sandbox's root file system. With `hits`,
  * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
 void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *r, bool hits);
-/* Updates r's disk peaks, and returns the microseconds until the next call is due. */
-uint64_t sandbox_hits_sample_disk(const struct sandbox_spec *spec, struct sandbox_result *r);
+/* Updates r's disk peaks, and returns the microseconds until the next call is due. With
+ * `guards_disk` it also flags a full disk. */
+uint64_t sandbox_hits_sample_disk(const struct sandbox_job *job, struct sandbox_result *r);
+/* Answers the call that waits at job->listener, and may set SANDBOX_HIT_REFUSED. */
+void sandbox_fallocate_serve(const struct sandbox_job *job, struct sandbox_result *r);
+/* For a worker's init: records r's disk peaks and SANDBOX_HIT_REFUSED in the file `exit`. */
+void sandbox_hits_note_disk(const struct sandbox_job *job, const struct sandbox_result *r);
 /* For a worker's init. After sandbox_hits_watch_log(), each write to the log raises SIGIO if the
  * worker has a cache. sandbox_hits_note_full_cache() then updates r's fullest cache, and records
  * in the file `exit` when a cache was last full. */
 void sandbox_hits_watch_log(const struct sandbox_job *job);
 void sandbox_hits_note_full_cache(const struct sandbox_job *job, struct sandbox_result *r);
-/* For the launcher: sets *fullest if init has recorded a full cache since since_mono_us. */
-void sandbox_hits_recall_full_cache(int run_dir, uint64_t since_mono_us,
-                                    struct sandbox_cache_fill *fullest);
+/* For the launcher: adds to *f what init has recorded of the disk, and of a full cache since
+ * since_mono_us. */
+void sandbox_hits_recall(int run_dir, uint64_t since_mono_us, struct sandbox_fullness *f);
 /* What the processes do that have outlived the job's own. A reader is a process whose stdin is a
  * pipe. Here it counts only if that pipe is closed, and no server has it too. */
 struct sandbox_work {

@@ -123,12 +123,7 @@ void spec_worker_make(const struct spec_input *in, struct sandbox_spec *s)
     s->door =
         in->job->worker.speaks == JOB_SPEAKS_LAMBDA ? SANDBOX_DOOR_LISTENS : SANDBOX_DOOR_DIALS;
     s->payload = false;
-    if (spec_disk_is_unsaid(&in->job->limits, in->settings)) {
-        /* A run that has only come near the limit is better repeated, but must not fail for that.
-         */
-        s->disk_guard =
-            in->job->policy.retries_asked_max != 0 ? SANDBOX_GUARD_NEARLY_FULL : SANDBOX_GUARD_FULL;
-    }
+    s->guards_disk = spec_disk_is_unsaid(&in->job->limits, in->settings);
     s->limits.timeout_ms = 0; /* the timeout applies to each run, not to the worker */
     s->limits.grace_ms = spec_worker_grace_ms(s->limits.grace_ms);
 }

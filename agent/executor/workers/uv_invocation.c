@@ -70,7 +70,7 @@ static void on_room(void *arg)
 
 /* ---- joining and leaving a worker ---- */
 
-/* Brings w->share_us and the times of w->fill up to date. Call it before the worker's list of runs
+/* Brings w->share_us and w->fill.disk_safe_us up to date. Call it before the worker's list of runs
  * changes. */
 static void share_advance(struct executor_worker *w, uint64_t now)
 {
@@ -81,9 +81,7 @@ static void share_advance(struct executor_worker *w, uint64_t now)
     }
     w->share_us += runs != 0 ? (now - w->shared_at_us) / runs : 0;
     if (runs == 0 && w->fill.asked_us != 0) {
-        const uint64_t idle_us = now - MAX(w->shared_at_us, w->fill.asked_us);
-        w->fill.disk_safe_us += idle_us;
-        w->fill.sample_us += idle_us;
+        w->fill.disk_safe_us += now - MAX(w->shared_at_us, w->fill.asked_us);
     }
     w->shared_at_us = now;
 }
@@ -132,9 +130,6 @@ static void join(struct invocation *v, struct executor_worker *w, int64_t handed
     v->result.disk_peak_files = w->fill.disk_files;
     v->output_truncate = a->run.limits.output_truncate;
     share_advance(w, sys_mono_us());
-    if (v->is_disk_unsaid && w->fill.asked_us == 0) {
-        executor_worker_sample_disk(w);
-    }
     v->share_us = w->share_us;
     LIST_EACH (pos, &w->runs) {
         v->reported.shared = LIST_ITEM(pos, struct invocation, link)->reported.shared = 1;
@@ -328,7 +323,7 @@ static bool has_error(const struct invocation *v, const struct sandbox_result *r
 
 /* The disk that counts is the worker's, which may differ from the one that the attempt asked for.
  */
-static void judge_disk(const struct invocation *v, bool reports_no_space, struct job_result *result,
+static void judge_disk(const struct invocation *v, uint8_t hits, struct job_result *result,
                        char detail[ERR_TEXT_MAX])
 {
     struct run_limits *l = &v->attempt->run.limits;
@@ -341,7 +336,7 @@ static void judge_disk(const struct invocation *v, bool reports_no_space, struct
         str_eqs(str_of(result->detail), SANDBOX_DISK_WAS_FULL)) {
         result->reason = RUN_REASON_QUOTA;
     }
-    (void)attempt_end_disk(v->attempt, v->end.mem_shmem, reports_no_space, result, detail);
+    (void)attempt_end_disk(v->attempt, v->end.mem_shmem, hits, result, detail);
 }
 
 static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
@@ -376,8 +371,7 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
                has_error(v, r, is_row, spec_ends_with_network_error)) {
         spec_explain_no_network(&result, detail);
     }
-    judge_disk(v, result.exit_code != 0 && has_error(v, r, is_row, spec_reports_full_disk), &result,
-               detail);
+    judge_disk(v, r->hits, &result, detail);
     attempt_explain_timeout(a, &result, detail);
     result.usage.cache_class = a->cache;
     result.usage.counts[RUN_THREADS] = a->threads;

@@ -351,7 +351,7 @@ static void timer_set(struct executor_workers *all, uint64_t now)
 
     LIST_EACH (at, &all->live) {
         const struct executor_worker *w = LIST_ITEM(at, struct executor_worker, link);
-        next = earlier(earlier(next, w->probe_us), executor_worker_get_sample_us(w));
+        next = earlier(next, w->probe_us);
         LIST_EACH (pos, &w->runs) {
             next = earlier(next, LIST_ITEM(pos, struct invocation, link)->due_us);
         }
@@ -411,10 +411,6 @@ static void worker_tick(struct executor_worker *w, uint64_t now, bool flush)
     }
     if (w->probe_us != 0 && w->probe_us <= now) {
         dial_probe(w);
-    }
-    const uint64_t sample_us = executor_worker_get_sample_us(w);
-    if (sample_us != 0 && sample_us <= now) {
-        executor_worker_sample_disk(w);
     }
     LIST_EACH_SAFE (pos, &w->runs) {
         struct invocation *v = LIST_ITEM(pos, struct invocation, link);

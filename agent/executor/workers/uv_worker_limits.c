@@ -3,8 +3,9 @@
  * run for which all counters were read (uv_worker_meter.c). A worker that has reached a limit, or
  * is about to, gets no more payloads.
  *
- * A disk that nobody declared is also sampled during runs, and before a success counts. Short runs
- * wait for neither, because they had no time to fill the disk. */
+ * The worker's init samples a disk that nobody declared, and the launcher is asked for that before
+ * a success counts. Short runs do not wait for the answer, because they had no time to fill the
+ * disk. */
 #include <sys/param.h>
 
 #include "agent/executor/workers/uv_workers_internal.h"
@@ -12,9 +13,7 @@
 
 enum {
     ANSWER_US = 1000 * 1000, /* how long an answered run waits for the launcher */
-    /* After a run of this length the disk is read, so that the record has the run's peak. The limit
-     * is lower on a learned disk, because the peak sizes the job's next disk. */
-    SAMPLED_RUN_US = 20 * 1000,
+    /* Less than SANDBOX_SAMPLED_RUN_US, because a learned disk's peak sizes the job's next disk. */
     SAMPLED_LEARNED_RUN_US = 1000,
 };
 
@@ -26,30 +25,16 @@ static bool ask(struct executor_worker *w, uint64_t since_us)
                                                    w->limits.on_disk, since_us) == 0;
 
     w->fill.asked += asked;
-    w->fill.is_sample = false;
     w->fill.asked_us = sys_mono_us();
-    w->fill.sample_us = w->fill.asked_us + ANSWER_US; /* until the answer says more */
     return asked;
-}
-
-uint64_t executor_worker_get_sample_us(const struct executor_worker *w)
-{
-    const struct invocation *v = invocation_of(w);
-
-    return v != NULL && v->is_disk_unsaid ? w->fill.sample_us : 0;
-}
-
-void executor_worker_sample_disk(struct executor_worker *w)
-{
-    (void)ask(w, UINT64_MAX);
-    w->fill.is_sample = true;
 }
 
 static bool needs_disk_sample(const struct invocation *v)
 {
     const struct executor_worker *w = v->worker;
     const uint64_t now = v->result.ended_mono_us;
-    const uint64_t long_us = w->limits.disk_learned ? SAMPLED_LEARNED_RUN_US : SAMPLED_RUN_US;
+    const uint64_t long_us =
+        w->limits.disk_learned ? SAMPLED_LEARNED_RUN_US : SANDBOX_SAMPLED_RUN_US;
 
     return v->is_disk_unsaid &&
            (now >= w->fill.disk_safe_us || now - v->result.started_mono_us >= long_us);
@@ -89,14 +74,13 @@ static void note_disk(struct executor_worker *w, const struct sandbox_fullness *
     fill->disk_bytes = f->disk_bytes;
     fill->disk_files = f->disk_files;
     fill->disk_safe_us = fill->asked_us + f->disk_safe_us;
-    fill->sample_us = fill->asked_us + sandbox_get_disk_pause_us(f->disk_safe_us, f->disk_bytes,
-                                                                 w->limits.disk_bytes);
     LIST_EACH (pos, &w->runs) {
         struct invocation *v = LIST_ITEM(pos, struct invocation, link);
         v->result.disk_peak_bytes = MAX(v->result.disk_peak_bytes, f->disk_bytes);
         v->result.disk_peak_files = MAX(v->result.disk_peak_files, f->disk_files);
         if (v->is_disk_unsaid) {
-            v->result.hits |= f->hits & (SANDBOX_HIT_DISK | SANDBOX_HIT_FILES);
+            v->result.hits |=
+                f->hits & (SANDBOX_HIT_DISK | SANDBOX_HIT_FILES | SANDBOX_HIT_REFUSED);
         }
     }
 }
@@ -115,20 +99,17 @@ static void explain_failure(struct invocation *v, const struct sandbox_fullness 
 void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sandbox_fullness *f)
 {
     struct executor_worker *w = executor_worker_find(n, id);
-    bool full = f->hits != 0;
+    bool full = (f->hits & ~SANDBOX_HIT_REFUSED) != 0;
 
     if (w == NULL) {
         return;
     }
     note_disk(w, f);
-    /* The files of a run in progress may be temporary, and say nothing about the next run. */
-    if (!w->fill.is_sample) {
-        for (size_t i = 0; i < SANDBOX_FILLS; i++) {
-            full = full || (w->fill.known && worker_is_filling(w->fill.percent[i], f->percent[i]));
-            w->fill.percent[i] = f->percent[i];
-        }
-        w->fill.known = true;
+    for (size_t i = 0; i < SANDBOX_FILLS; i++) {
+        full = full || (w->fill.known && worker_is_filling(w->fill.percent[i], f->percent[i]));
+        w->fill.percent[i] = f->percent[i];
     }
+    w->fill.known = true;
     w->fill.asked -= w->fill.asked != 0;
     if (full) {
         worker_retire(&w->rules, WORKER_FULL);

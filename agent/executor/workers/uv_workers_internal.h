@@ -69,10 +69,8 @@ struct executor_worker_fill {
     uint8_t pids_percent;
     uint64_t disk_bytes, disk_files; /* at the last reading */
     uint64_t asked_us;               /* the last request */
-    bool is_sample;                  /* that request was made in the middle of a run */
-    /* When its runs can have filled the disk at the earliest, and when the disk is sampled next.
-     * Both move on while the worker is idle. */
-    uint64_t disk_safe_us, sample_us;
+    /* When its runs can have filled the disk at the earliest. Moves on while the worker is idle. */
+    uint64_t disk_safe_us;
 };
 
 struct lambda_extensions;
@@ -296,9 +294,6 @@ void executor_worker_measure_end(struct executor_worker *w, bool whole, uint64_t
 /* Makes an answered run wait briefly while the launcher checks whether its worker has reached a
  * limit, if the run has failed or may have filled its disk. */
 void invocation_ask_limits(struct invocation *v);
-/* Returns when the worker's disk has to be sampled, or 0. */
-uint64_t executor_worker_get_sample_us(const struct executor_worker *w);
-void executor_worker_sample_disk(struct executor_worker *w);
 /* Checks at the end of a run whether the worker is near a limit. r is a reading of all its
  * counters. */
 void executor_worker_check_limits(struct executor_worker *w, const struct telemetry_reading *r);

@@ -12,6 +12,7 @@
 #include <sys/ioctl.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
@@ -49,7 +50,10 @@ static int allocate(int file, uint64_t size, uint64_t min_free_bytes, struct err
     char text[24];
     write_in_place(file);
     const bool fits = size <= disk_budget_compute_room(sys_read_disk_budget(file, min_free_bytes));
-    int rc = !fits ? -ENOSPC : fallocate(file, 0, 0, (off_t)size) < 0 ? -errno : 0;
+    int rc = fits ? 0 : -ENOSPC;
+    if (fits && syscall(SYS_fallocate, file, 0, (off_t)0, size, SANDBOX_OWN_FALLOCATE) < 0) {
+        rc = -errno;
+    }
     return rc == 0 ? 0
                    : err_set(e, rc == -EDQUOT || rc == -EFBIG ? -ENOSPC : rc,
                              "cannot allocate %s on the node's disk",

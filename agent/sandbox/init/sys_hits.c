@@ -4,8 +4,8 @@
  * So init also checks whenever the program writes to stderr, where it would report the error. If
  * the program is quicker, spec_explain_no_space() finds the error in the log.
  *
- * A worker's init reports only at the worker's end. So it leaves a note about a full cache, which
- * the launcher reads after a failed run. */
+ * A worker's init reports only at the worker's end. So it leaves notes about its disk and about a
+ * full cache, which the launcher reads after a run. */
 #include <fcntl.h>
 #include <linux/magic.h>
 #include <stdio.h>
@@ -20,8 +20,18 @@ struct full_cache_note {
     uint64_t mount;
 };
 
-/* The note's place in the file `exit`, between the progress and the response (sys_notes.c). */
-enum { NOTE_AT = SANDBOX_RESPONSE_AT - sizeof(struct full_cache_note) };
+struct disk_note {
+    uint64_t peak_bytes, peak_files;
+    uint64_t hits;
+};
+
+/* The notes' places in the file `exit`, between the progress and the response (sys_notes.c). */
+enum {
+    NOTE_AT = SANDBOX_RESPONSE_AT - sizeof(struct full_cache_note),
+    DISK_NOTE_AT = NOTE_AT - sizeof(struct disk_note),
+};
+
+enum { CHUNK = 2 << 20 }; /* ext4 may refuse a write when less than this is free */
 
 static uint8_t hits_of(const struct statfs *s, uint8_t full)
 {
@@ -36,11 +46,8 @@ static uint8_t percent_used(uint64_t all, uint64_t left)
     return (uint8_t)(all != 0 && left <= all ? (all - left) * 100 / all : 0);
 }
 
-/* ext4 may refuse a write before its last blocks are used. */
 static bool is_ext4_full(const struct statfs *s)
 {
-    enum { CHUNK = 2 << 20 };
-
     return s->f_bavail < s->f_blocks / 2 && s->f_bavail * (uint64_t)s->f_bsize < CHUNK;
 }
 
@@ -103,27 +110,45 @@ static uint64_t compute_safe_us(const struct statfs *s)
     return s->f_files != 0 ? MIN(by_bytes, s->f_ffree * US_PER_FILE) : by_bytes;
 }
 
-static uint8_t check_guard(const struct sandbox_spec *spec, const struct statfs *s)
+/* A program may fill its disk, ignore a short write and delete the file, all within a second. So
+ * the disk is sampled again before the fastest writer could have filled it, until it was seen full.
+ * A small disk would need too many samples. */
+static uint64_t compute_pause_us(const struct statfs *s, uint64_t peak_bytes)
 {
+    enum { PAUSE_MIN_US = 2000, PAUSE_MAX_US = 1000000 };
     const uint64_t size = s->f_blocks * (uint64_t)s->f_bsize;
-    const uint64_t used = size - s->f_bfree * (uint64_t)s->f_bsize;
 
-    if ((spec->limits.on_disk && is_ext4_full(s)) ||
-        (spec->disk_guard == SANDBOX_GUARD_NEARLY_FULL && sandbox_is_nearly_full(used, size))) {
-        return SANDBOX_HIT_DISK;
+    if (size < SANDBOX_DISK_SAMPLED_BYTES || peak_bytes + CHUNK > size) {
+        return PAUSE_MAX_US;
     }
-    return hits_of(s, SANDBOX_HIT_DISK);
+    return MIN(MAX(compute_safe_us(s), PAUSE_MIN_US), PAUSE_MAX_US);
 }
 
-uint64_t sandbox_hits_sample_disk(const struct sandbox_spec *spec, struct sandbox_result *r)
+static uint8_t disk_hits_of(const struct statfs *s, bool on_disk)
 {
+    return hits_of(s, SANDBOX_HIT_DISK) | (on_disk && is_ext4_full(s) ? SANDBOX_HIT_DISK : 0);
+}
+
+void sandbox_hits_note_disk(const struct sandbox_job *job, const struct sandbox_result *r)
+{
+    const struct disk_note note = { r->disk_peak_bytes, r->disk_peak_files,
+                                    r->hits & SANDBOX_HIT_REFUSED };
+
+    (void)sys_pwrite_full(job->fd[SPAWN_FD_EXIT], &note, sizeof note, DISK_NOTE_AT);
+}
+
+uint64_t sandbox_hits_sample_disk(const struct sandbox_job *job, struct sandbox_result *r)
+{
+    const uint64_t peaks_before = r->disk_peak_bytes + r->disk_peak_files;
     struct statfs s = {};
 
-    if (read_root(r, &s) && spec->disk_guard != SANDBOX_GUARD_NEVER) {
-        r->hits |= check_guard(spec, &s);
+    if (read_root(r, &s) && job->spec.guards_disk) {
+        r->hits |= disk_hits_of(&s, job->spec.limits.on_disk);
+        if (r->disk_peak_bytes + r->disk_peak_files != peaks_before) {
+            sandbox_hits_note_disk(job, r);
+        }
     }
-    return sandbox_get_disk_pause_us(compute_safe_us(&s), r->disk_peak_bytes,
-                                     s.f_blocks * (uint64_t)s.f_bsize);
+    return compute_pause_us(&s, r->disk_peak_bytes);
 }
 
 /* The agent process reads a worker's log, and may empty the pipe before a poll() sees the data. */
@@ -152,15 +177,20 @@ void sandbox_hits_note_full_cache(const struct sandbox_job *job, struct sandbox_
     }
 }
 
-void sandbox_hits_recall_full_cache(int run_dir, uint64_t since_mono_us,
-                                    struct sandbox_cache_fill *fullest)
+void sandbox_hits_recall(int run_dir, uint64_t since_mono_us, struct sandbox_fullness *f)
 {
     AUTO_FD int fd = openat(run_dir, "exit", O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
-    struct full_cache_note note;
+    struct full_cache_note cache;
+    struct disk_note disk;
 
-    if (fd >= 0 && sys_pread_full(fd, &note, sizeof note, NOTE_AT) == (ssize_t)sizeof note &&
-        note.mono_us > since_mono_us) {
-        *fullest = (struct sandbox_cache_fill){ (uint8_t)note.mount, 100 };
+    if (sys_pread_full(fd, &cache, sizeof cache, NOTE_AT) == (ssize_t)sizeof cache &&
+        cache.mono_us > since_mono_us) {
+        f->fullest_cache = (struct sandbox_cache_fill){ (uint8_t)cache.mount, 100 };
+    }
+    if (sys_pread_full(fd, &disk, sizeof disk, DISK_NOTE_AT) == (ssize_t)sizeof disk) {
+        f->disk_bytes = MAX(f->disk_bytes, disk.peak_bytes);
+        f->disk_files = MAX(f->disk_files, disk.peak_files);
+        f->hits |= (uint8_t)disk.hits;
     }
 }
 
@@ -192,11 +222,8 @@ void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct str caches
     if (root < 0 || fstatfs(root, &s) < 0) {
         return;
     }
-    ret->hits |= hits_of(&s, SANDBOX_HIT_DISK);
+    ret->hits |= disk_hits_of(&s, on_disk);
     ret->percent[SANDBOX_FILL_DISK] = percent_used(s.f_blocks, s.f_bavail);
-    if (on_disk && is_ext4_full(&s)) {
-        ret->hits |= SANDBOX_HIT_DISK;
-    }
     ret->disk_bytes = (s.f_blocks - s.f_bfree) * (uint64_t)s.f_bsize;
     ret->disk_files = s.f_files - s.f_ffree;
     ret->disk_safe_us = compute_safe_us(&s);

@@ -58,8 +58,9 @@ struct init {
     struct sandbox_lease lease;
     bool is_stopped_for_lease; /* `why` is SANDBOX_LOST because the lease has expired */
     enum sandbox_reason why;   /* why init ended the job; 0: it ended by itself */
-    /* The key that the seccomp filter demands (sys_keyed.h). It is kept for the job's end: to look
-     * at the processes that are left, and to enter the job's user namespace for its results. */
+    /* The key that the seccomp filter demands (sys_keyed.h). The job's process erases it in the
+     * memory that we share. init needs it to look at the job, and to enter the job's user namespace
+     * for its results. */
     uint64_t filter_key;
     bool has_cut_work; /* the job's process succeeded, and another was killed at work */
 };
@@ -329,6 +330,7 @@ static void init_await_exec(struct init *in)
     fd_close(in->job->exec_pipe[0]);
     if (n == 0) {
         sandbox_secrets_forget(&in->job->secret_env);
+        sandbox_seccomp_set_key(in->filter_key);
         return;
     }
     if (n != (ssize_t)sizeof(report)) {
@@ -357,7 +359,7 @@ static void init_started(struct init *in)
     /* A worker's progress file is not polled, so an idle worker's init wakes only to guard its
      * disk. */
     in->progress_us = !sandbox_door_is_workers(in->job->spec.door) ? at + PROGRESS_US / 4 : 0;
-    in->disk_us = in->job->spec.disk_guard != SANDBOX_GUARD_NEVER ? at : in->progress_us;
+    in->disk_us = in->job->spec.guards_disk || in->progress_us != 0 ? at : 0;
     if (in->job->spec.limits.timeout_ms != 0) {
         in->deadline_us = at + in->job->spec.limits.timeout_ms * 1000;
     }
@@ -546,8 +548,8 @@ static int init_timers(struct init *in)
         sandbox_hits_check(&in->job->spec, &in->result, false);
     }
     if (in->disk_us != 0 && now >= in->disk_us) {
-        in->disk_us = now + sandbox_hits_sample_disk(&in->job->spec, &in->result);
-        if (in->job->spec.disk_guard != SANDBOX_GUARD_NEVER && in->result.hits != 0) {
+        in->disk_us = now + sandbox_hits_sample_disk(in->job, &in->result);
+        if (in->job->spec.guards_disk && (in->result.hits & ~SANDBOX_HIT_REFUSED) != 0) {
             sandbox_text(in->result.text, SANDBOX_DISK_WAS_FULL);
             init_kill(in, SANDBOX_SIGNAL);
         }
@@ -556,6 +558,19 @@ static int init_timers(struct init *in)
         earlier(earlier(in->kill_us, in->all_us), earlier(in->deadline_us, in->report_us));
     next = earlier(next, earlier(earlier(in->progress_us, in->disk_us), lease_us));
     return next == 0 ? -1 : (int)((next - now + 999) / 1000);
+}
+
+enum { OWN_POLLS = 2 };
+
+/* Waits for the n descriptors. It fills in the first OWN_POLLS itself, and serves the listener. */
+static void init_poll(struct init *in, struct pollfd *p, size_t n, int timeout_ms)
+{
+    p[0] = (struct pollfd){ .fd = in->signals, .events = POLLIN };
+    p[1] = (struct pollfd){ .fd = in->job->listener, .events = POLLIN };
+    (void)poll(p, n, timeout_ms);
+    if ((p[1].revents & POLLIN) != 0) {
+        sandbox_fallocate_serve(in->job, &in->result);
+    }
 }
 
 /* Copies the job's output from the pipes to the files. The text of /run/agent/response is saved
@@ -587,10 +602,10 @@ static void init_serve_terminal(struct init *in)
 {
     in->pump.out.pipe = in->pump.err.pipe = -1;
     while (in->child > 0 || in->rest) {
-        struct pollfd p[1 + TERMINAL_POLLS] = { { .fd = in->signals, .events = POLLIN } };
-        sandbox_terminal_polls(in->job, p + 1);
-        (void)poll(p, ARRAY_LEN(p), init_timers(in));
-        if (!sandbox_terminal_step(in->job, p + 1)) {
+        struct pollfd p[OWN_POLLS + TERMINAL_POLLS] = {};
+        sandbox_terminal_polls(in->job, p + OWN_POLLS);
+        init_poll(in, p, ARRAY_LEN(p), init_timers(in));
+        if (!sandbox_terminal_step(in->job, p + OWN_POLLS)) {
             init_stop(in, in->why);
         }
         init_take_signals(in);
@@ -614,8 +629,7 @@ static pid_t init_await_work(struct init *in, struct reading *seen, uint64_t unt
 
     for (int idle = 0; idle < IDLE_LOOKS && !in->alone && in->why == 0;) {
         struct pollfd p[] = {
-            { .fd = in->signals, .events = POLLIN },
-            { .fd = in->pump.out.pipe, .events = POLLIN },
+            [OWN_POLLS] = { .fd = in->pump.out.pipe, .events = POLLIN },
             { .fd = in->pump.err.pipe, .events = POLLIN },
         };
         const struct sandbox_work work = sandbox_find_work();
@@ -630,8 +644,8 @@ static pid_t init_await_work(struct init *in, struct reading *seen, uint64_t unt
         }
         idle = busy != 0 ? 0 : idle + 1;
         (void)init_timers(in);
-        (void)poll(p, ARRAY_LEN(p), idle == 0 ? BUSY_MS : 1);
-        init_pump(in, p[1].revents);
+        init_poll(in, p, ARRAY_LEN(p), idle == 0 ? BUSY_MS : 1);
+        init_pump(in, p[OWN_POLLS].revents);
         init_take_signals(in);
         init_reap(in);
     }
@@ -652,7 +666,6 @@ static void init_await_rest(struct init *in)
     struct sys_proc_stat st = { .name = "" };
 
     in->deadline_us = 0;
-    sandbox_seccomp_set_key(in->filter_key);
     pid_t busy = init_await_work(in, &seen, until_us);
     if (busy == 0 && !in->alone && in->why == 0) {
         /* A server that was left running may keep a reader from seeing the end of its input. */
@@ -678,15 +691,14 @@ static void init_serve(struct init *in)
     }
     while (in->child > 0 || in->rest) {
         struct pollfd p[] = {
-            { .fd = in->signals, .events = POLLIN },
-            { .fd = pumps ? in->pump.out.pipe : -1, .events = POLLIN },
+            [OWN_POLLS] = { .fd = pumps ? in->pump.out.pipe : -1, .events = POLLIN },
             { .fd = pumps ? in->pump.err.pipe : -1, .events = POLLIN },
             { .fd = in->job->dial_fd, .events = POLLIN },
         };
-        (void)poll(p, ARRAY_LEN(p), init_timers(in));
+        init_poll(in, p, ARRAY_LEN(p), init_timers(in));
         if (pumps) {
-            init_pump(in, p[1].revents);
-        } else if ((p[3].revents & POLLIN) != 0) {
+            init_pump(in, p[OWN_POLLS].revents);
+        } else if ((p[OWN_POLLS + 2].revents & POLLIN) != 0) {
             sandbox_door_serve(in->job->dial_fd);
         }
         init_take_signals(in);
@@ -804,7 +816,6 @@ static void result_files(struct init *in, struct sandbox_result *r)
         (void)kill(-1, SIGKILL); /* in case a fork escaped the kill */
     }
     in->alone = true;
-    sandbox_seccomp_set_key(in->filter_key);
     in->filter_key = 0;
     int rc = sandbox_job_enter(job->box->userns, &e);
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);

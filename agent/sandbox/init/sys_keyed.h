@@ -39,4 +39,9 @@ int sandbox_keyed_sethostname(const char *name, size_t len);
 int sandbox_keyed_new_keyring(void); /* the caller gets a session keyring of its own */
 pid_t sandbox_keyed_clone3(struct clone_args *a, size_t size);
 
+/* A large fallocate() waits for a sandbox's init (sys_fallocate.c), unless its unused fifth
+ * argument is this value. A spawner passes it when it makes a disk, because no init would answer.
+ * It is no secret, since the filter allows the call anyway. */
+enum { SANDBOX_OWN_FALLOCATE = 0x6469736b };
+
 #endif

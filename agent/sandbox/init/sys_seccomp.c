@@ -439,9 +439,10 @@ enum {
 };
 
 /* The filter's first part. It kills on a foreign architecture or an x32 call number, then handles
- * the six calls that are judged by their arguments. It compares only the low 32 bits, as the kernel
- * does, so that the upper half cannot bypass a check (CVE-2019-10063). Other calls go on to
+ * the seven calls that are judged by their arguments. It compares only the low 32 bits, as the
+ * kernel does, so that the upper half cannot bypass a check (CVE-2019-10063). Other calls go on to
  * the search over ranges. */
+enum { LARGE_FALLOCATE = 13 }; /* the instruction that returns the action for that call */
 static const struct sock_filter prologue[] = {
     LOAD(arch),
     JEQ(OUR_ARCH, 1, 0),
@@ -449,6 +450,15 @@ static const struct sock_filter prologue[] = {
     LOAD(nr),
     BPF_JUMP(BPF_JMP | BPF_JGE | BPF_K, 0x40000000, 0, 1),
     RET(SECCOMP_RET_KILL_PROCESS),
+    JEQ(SYS_fallocate, 0, 8),
+    LOAD(args[4]),
+    JEQ(SANDBOX_OWN_FALLOCATE, 5, 0),
+    LOAD_UPPER(args[3]), /* the length */
+    JEQ(0, 0, 2),
+    LOAD(args[3]),
+    BPF_JUMP(BPF_JMP | BPF_JGE | BPF_K, 1 << 20, 0, 1),
+    [LARGE_FALLOCATE] = RET(SECCOMP_RET_ALLOW),
+    RET(SECCOMP_RET_ALLOW), /* end of the fallocate block, 8 instructions */
     JEQ(SYS_ioctl, 0, 6),
     LOAD(args[1]),
     JEQ(0x5412 /* TIOCSTI */, 3, 0),
@@ -650,11 +660,16 @@ static void put_key(const struct sock_fprog *filter, uint64_t key)
     }
 }
 
-int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e)
+int sandbox_filter_load_gated(const struct sock_fprog *filter, int *ret_listener, struct err *e)
 {
     sandbox_seccomp_set_key(sys_random_u64());
     put_key(filter, sandbox_seccomp_key());
-    int rc = sandbox_filter_load(filter, e);
+    filter->filter[LARGE_FALLOCATE].k = SECCOMP_RET_USER_NOTIF;
+    *ret_listener = (int)syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER,
+                                 SECCOMP_FILTER_FLAG_NEW_LISTENER, filter);
+    filter->filter[LARGE_FALLOCATE].k = SECCOMP_RET_ALLOW;
+    /* A process can have only one listener, and a container manager such as LXD may have it. */
+    const int rc = *ret_listener < 0 ? sandbox_filter_load(filter, e) : 0;
     put_key(filter, 0);
     return rc;
 }

@@ -547,7 +547,7 @@ static void spawner_main(const struct slot_box *box)
     }
     /* As root we can load the filter without no_new_privs, which the job's process would
      * inherit. */
-    rc = rc == 0 ? sandbox_filter_load_gated(box->filter, &e) : rc;
+    rc = rc == 0 ? sandbox_filter_load_gated(box->filter, &job->listener, &e) : rc;
     spawner_report(s, REPORT_READY, rc < 0 ? &e : NULL);
     if (rc < 0) {
         _exit(1);

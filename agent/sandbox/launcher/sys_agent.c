@@ -577,7 +577,7 @@ static void on_ask_fullness(struct launcher *l, const struct sandbox_msg *m)
         char text[RUNDIR_CACHES_MAX];
         const struct str caches = sandbox_rundir_read_caches(s->run_dir, text);
         sandbox_hits_from_outside(s->file.pid, m->number[0] != 0, caches, &f);
-        sandbox_hits_recall_full_cache(s->run_dir, m->number[1], &f.fullest_cache);
+        sandbox_hits_recall(s->run_dir, m->number[1], &f);
         f.hits |= sandbox_groups_hits(&s->file, &s->dirs);
     }
     for (size_t i = 0; i < SANDBOX_FILLS; i++) {

@@ -66,9 +66,35 @@ def test_small_runs_do_not_wait_for_the_disk_of_one_large_run(node):
     node.cli("cancel", *ids)
 
 
-def test_a_program_that_preallocates_gets_its_disk(node):
-    put_job(node, "sparse", shell("fallocate -l 20M /tmp/f 2>&1"))
-    assert summarize(run(node, "sparse", 0)) == ("succeeded", 2, 32)
+@pytest.mark.parametrize("ignores", ["", "; true"])
+@pytest.mark.parametrize("mounts", [[], [{"cache": "c", "at": "/c", "size": "16MiB"}]])
+def test_a_program_that_preallocates_gets_its_disk(node, ignores, mounts):
+    put_job(node, "big", shell("fallocate -l 20M /tmp/f 2> /dev/null" + ignores, mounts=mounts))
+    assert summarize(run(node, "big", 0)) == ("succeeded", 2, 32)
+
+
+@pytest.mark.parametrize("script", ["echo 'db1: No space left on device' >&2; exit 1",
+                                    "fallocate -l 20M /c/f"])
+def test_a_lack_of_space_elsewhere_repeats_no_run(node, script):
+    put_job(node, "other", shell(script, mounts=[{"cache": "c", "at": "/c", "size": "16MiB"}]
+                                 if "/c/" in script else []))
+    ended = run(node, "other", 0)
+    assert summarize(ended) == ("failed", 1, 8) and not ended["resources"].get("limits_hit")
+
+
+def test_a_program_may_do_without_a_preallocation_that_no_disk_has_room_for(node):
+    put_job(node, "tries", shell("fallocate -l 1000M /tmp/f || echo without"))
+    ended = run(node, "tries", 0)
+    assert ended["state"] == "succeeded" and output(node, ended["id"]) == b"without\n"
+
+
+@pytest.mark.parametrize("disk, expected", [("0", (1, 8)), ("400MiB", (2, 32))])
+def test_a_run_that_nearly_fills_its_disk_is_repeated_only_with_more(node_with_image, disk,
+                                                                     expected):
+    node = node_with_image(**{**SMALL, "node__disk": disk})
+    put_job(node, "near", shell("dd if=/dev/zero of=/tmp/f bs=1k count=8100"))
+    ended = run(node, "near", 0)
+    assert summarize(ended) == ("succeeded", *expected) and not ended["resources"].get("limits_hit")
 
 
 def test_a_disk_that_is_full_only_for_a_moment_is_seen(node_with_image):
@@ -127,8 +153,10 @@ def test_the_next_attempt_goes_to_the_node_with_a_disk_that_is_large_enough(imag
         assert run(c["a"], "scratch", 1)["state"] == "succeeded"  # what was learned refuses nothing
 
 
-def test_a_large_program_that_only_mentions_a_full_disk_succeeds(node_with_image):
+@pytest.mark.parametrize("code, retries, state", [(0, {"max": 0}, "succeeded"), (1, {}, "failed")])
+def test_a_large_program_may_mention_a_full_disk(node_with_image, code, retries, state):
     node = node_with_image(sandbox__disk_bytes="256MiB", node__disk="2GiB")
     put_job(node, "report", shell("dd if=/dev/zero of=/dev/null bs=300M count=1; "
-                                  "echo 'db1: No space left on device' >&2", retries={"max": 0}))
-    assert summarize(run(node, "report", 0)) == ("succeeded", 1, 256)
+                                  f"echo 'db1: No space left on device' >&2; exit {code}",
+                                  retries=retries))
+    assert summarize(run(node, "report", 0)) == (state, 1, 256)

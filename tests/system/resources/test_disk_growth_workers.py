@@ -46,6 +46,29 @@ def test_a_worker_that_fills_the_disk_while_it_starts_gets_more(node):
     assert summarize(Job(node, init={"fill": 20}).call()) == ("succeeded", 2, 32)
 
 
+@pytest.mark.parametrize("orders", [{}, {"careless": True}], ids=["fails", "goes-on"])
+def test_a_run_that_preallocates_gets_a_worker_with_more(node, orders):
+    j = Job(node)
+    j.call()
+    assert summarize(j.call(preallocate=20, **orders)) == ("succeeded", 2, 32)
+
+
+def test_a_worker_that_preallocates_while_it_starts_gets_more(node):
+    assert summarize(Job(node, init={"preallocate": 20}).call()) == ("succeeded", 2, 32)
+
+
+def test_a_run_that_only_quotes_a_full_disk_is_not_repeated(node):
+    assert summarize(Job(node).call(throw="No space left on device")) == ("failed", 1, 8)
+
+
+def test_a_worker_may_nearly_fill_a_disk_that_cannot_grow(make_node):
+    j = Job(make_node(sandbox__disk_bytes="256MiB", node__disk="0"), memory="1GiB",
+            init={"fill": 253})
+    runs = [j.call(sleep=0.3) for _ in range(2)]
+    assert {summarize(run)[:2] for run in runs} == {("succeeded", 1)}
+    assert runs[0].worker == runs[1].worker
+
+
 def test_small_runs_beside_a_large_one_do_not_shrink_its_worker(node):
     j = Job(node, memory="256MiB")
     ids = [j.start(fill=40 if n == 3 else 0, sleep=0.05, careless=True) for n in range(40)]

@@ -11,7 +11,8 @@
     read             its answer has the text of this file
     leave            it leaves this name in /tmp
     fill, files      it leaves so many MiB in the folder `into` (/tmp), or so many empty files
-    threads          it leaves so many threads; these three fail as `throw` does at a limit
+    preallocate      it reserves so many MiB there, from a thread
+    threads          it leaves so many threads; these four fail as `throw` does at a limit
     exit_when_full   at such a limit it exits instead
     careless         at such a limit it goes on without a word
     tidy             at such a limit it logs, removes its file, and fails ("throw") or goes on
@@ -49,6 +50,15 @@ def pause():
     os.system("exec sleep 86399")
 
 
+def preallocate(name, size):
+    with open(name, "ab") as f:
+        thread = threading.Thread(target=os.posix_fallocate, args=(f.fileno(), 0, size))
+        thread.start()
+        thread.join()
+    if os.path.getsize(name) < size:
+        raise OSError("cannot preallocate")
+
+
 def use_up(orders):
     name = f"{orders.get('into', '/tmp')}/left-{state['count']}"
     try:
@@ -56,6 +66,8 @@ def use_up(orders):
             with open(name, "ab", buffering=0) as f:
                 f.write(b"f" * (1 << 19))
                 f.write(b"f" * (1 << 19))
+        if "preallocate" in orders:
+            preallocate(name, orders["preallocate"] << 20)
         for n in range(orders.get("files", 0)):
             os.close(os.open(f"{name}-{n}", os.O_CREAT))
         for _ in range(orders.get("threads", 0)):
