@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "agent/cluster/uv_fitness.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_firing.h"
@@ -161,6 +162,28 @@ SCENARIO(a_node_that_was_cut_off_knows_that_its_sensor_was_armed_meanwhile)
     script_pass(5);
     publish_readings(t, 1);
     assert_ptr_equal(t->readings[3].message.reader, owner);
+    assert_int_equal(firing_end().runs, 2);
+}
+
+SCENARIO(a_minority_that_has_missed_a_resume_leaves_the_next_reading_to_the_others)
+{
+    firing_begin(test_seed("firing"), 3, 0);
+    struct due_trigger *t = apply_trigger(&(struct due_spec){ .kind = DUE_SENSOR, .job = "a" });
+    publish_readings(t, 1);
+    script_pass(10);
+    const struct virtual_host *owner = t->readings[0].message.reader;
+    firing_pause(t, true);
+    firing_begin_fault(FIRING_SPLIT, BIT(owner->i));
+    firing_pause(t, false);
+    virtual_broker_cut(~BIT(owner->i)); /* so that no other node takes the session first */
+    while (!fitness_is_in_minority(owner->node)) {
+        virtual_run(virtual_now_us() + 1000);
+    }
+    publish_readings(t, 1);
+    virtual_broker_cut(0);
+    SCRIPT_AWAIT(t->readings[1].message.reader != NULL);
+    assert_ptr_not_equal(t->readings[1].message.reader, owner);
+    recover_cluster();
     assert_int_equal(firing_end().runs, 2);
 }
 

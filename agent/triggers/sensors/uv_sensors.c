@@ -496,6 +496,16 @@ static void on_poll_timer(void *arg)
     }
 }
 
+/* A minority may lack a resume or an edit, so it leaves the next message to the other side. */
+static void on_fitness_changed(struct node *n)
+{
+    struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
+
+    if (fitness_is_in_minority(n) && s->mine.len != 0 && trigger_update_subscriptions(s)) {
+        free_states_of_other_nodes(s);
+    }
+}
+
 /* ---- startup and shutdown ---- */
 
 static int start_sensors(struct node *n, void *own, struct err *e)
@@ -647,6 +657,7 @@ const struct trigger_kind triggers_kind_sensors = {
     .close = close_mqtt_sessions,
     .release = free_sensors_state,
     .loaded = on_jobs_loaded,
+    .fitness = on_fitness_changed,
     .changed = on_job_changed,
     .text = get_trigger_index_key,
     .list = describe_sensor,
