@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "common/insist.h"
 #include "common/mem.h"
@@ -28,6 +29,13 @@ struct record {
     uint64_t count;
 };
 
+/* When a node first reported a run, and its end. */
+struct sighting {
+    struct ulid run;
+    int64_t created_us, ended_us;
+    int64_t stored_end_us; /* that end's time in the record */
+};
+
 struct due_trigger due_triggers[DUE_TRIGGERS_MAX];
 size_t due_triggers_len;
 
@@ -38,7 +46,8 @@ static struct model {
         int64_t from_us, to_us;
         bool lacks_image, is_split;
     } faults[FAULTS_MAX];
-    size_t firings_len, records_len, faults_len, violations;
+    struct sighting sightings[RECORDS_MAX];
+    size_t firings_len, records_len, faults_len, sightings_len, violations;
     bool is_answered;
 } all;
 
@@ -53,6 +62,22 @@ void due_begin(void)
 int64_t due_now_us(void)
 {
     return virtual_wall_us(virtual_now_us());
+}
+
+int64_t due_get_skew_us(void)
+{
+    int64_t most_us = 0;
+
+    for (uint32_t i = 0; i < virtual_hosts_len; i++) {
+        most_us = MAX(most_us, llabs(virtual_hosts[i].wall_off_us));
+    }
+    return most_us / DUE_SECOND_US * DUE_SECOND_US;
+}
+
+/* Returns by how much a firing of the trigger may be early or late. */
+static int64_t get_leeway_us(const struct due_trigger *t)
+{
+    return t->spec.kind == DUE_SCHEDULE ? due_get_skew_us() : 0;
 }
 
 const char *due_kind_name(enum due_kind kind)
@@ -224,14 +249,16 @@ static struct history read_history(const struct due_trigger *t, int64_t from_us,
 
 static int64_t find_closed_us(const struct due_firing *f)
 {
-    const struct history h = read_history(f->trigger, f->at_us, find_settled_us(f->at_us));
+    const int64_t leeway_us = get_leeway_us(f->trigger);
+    const struct history h =
+        read_history(f->trigger, f->at_us - leeway_us, find_settled_us(f->at_us + leeway_us));
 
-    return find_settled_us(f->at_us + h.delay_max_s * DUE_SECOND_US);
+    return find_settled_us(f->at_us + leeway_us + h.delay_max_s * DUE_SECOND_US);
 }
 
 static struct history read_open_history(const struct due_firing *f)
 {
-    return read_history(f->trigger, f->at_us, find_closed_us(f));
+    return read_history(f->trigger, f->at_us - get_leeway_us(f->trigger), find_closed_us(f));
 }
 
 /* ---- the stored runs ---- */
@@ -239,6 +266,29 @@ static struct history read_open_history(const struct due_firing *f)
 static bool is_missed(const struct run *run)
 {
     return run->reason == RUN_REASON_MISSED;
+}
+
+static struct sighting *find_or_add_sighting(const struct run *run)
+{
+    struct sighting *s = all.sightings;
+
+    while (s < all.sightings + all.sightings_len && !ulid_eq(s->run, run->id)) {
+        s++;
+    }
+    if (s == all.sightings + all.sightings_len) {
+        virtual_check(all.sightings_len++ < RECORDS_MAX, "there are too many runs");
+        *s = (struct sighting){ .run = run->id, .created_us = due_now_us() };
+    }
+    if (run_is_ended(run) && s->stored_end_us != run->ended_us) {
+        s->stored_end_us = run->ended_us;
+        s->ended_us = due_now_us();
+    }
+    return s;
+}
+
+void due_note_run(const struct run *run)
+{
+    (void)find_or_add_sighting(run);
 }
 
 static void add_record(const struct run *run)
@@ -258,6 +308,11 @@ static void add_record(const struct run *run)
         return;
     }
     *r = (struct record){ .run = *run };
+    if (due_get_skew_us() != 0) {
+        const struct sighting *s = find_or_add_sighting(run);
+        r->run.created_us = s->created_us;
+        r->run.ended_us = s->ended_us;
+    }
     if (json_parse(run->cause, strlen(run->cause), NULL, &doc, NULL) != 0) {
         return;
     }
@@ -282,7 +337,13 @@ static void on_found(void *arg, int status, struct job_store_found *found)
 
 static int compare_records(const void *a, const void *b)
 {
-    return ulid_cmp(((const struct record *)a)->run.id, ((const struct record *)b)->run.id);
+    const struct run *x = &((const struct record *)a)->run;
+    const struct run *y = &((const struct record *)b)->run;
+
+    if (x->created_us != y->created_us) {
+        return x->created_us < y->created_us ? -1 : 1;
+    }
+    return ulid_cmp(x->id, y->id);
 }
 
 static void read_records(void)
@@ -324,11 +385,12 @@ struct due_firing *due_add_firing(const struct due_trigger *t, const char *key, 
 static bool is_due_at(const struct due_trigger *t, int64_t at_us)
 {
     const struct due_version *end = t->versions + t->versions_len;
+    const int64_t slack_us = SLACK_US + get_leeway_us(t);
 
     for (const struct due_version *v = t->versions; v < end && !v->spec.is_removed; v++) {
         if (at_us / DUE_SECOND_US % v->spec.period_s == v->spec.phase_s &&
-            at_us >= v->asked_us - SLACK_US &&
-            (v + 1 == end || at_us <= v[1].answered_us + SLACK_US)) {
+            at_us >= v->asked_us - slack_us &&
+            (v + 1 == end || at_us <= v[1].answered_us + slack_us)) {
             return true;
         }
     }
@@ -337,10 +399,12 @@ static bool is_due_at(const struct due_trigger *t, int64_t at_us)
 
 static void derive_times(const struct due_trigger *t, int64_t end_us)
 {
-    for (int64_t at_us = t->versions[0].asked_us / DUE_SECOND_US * DUE_SECOND_US; at_us <= end_us;
-         at_us += DUE_SECOND_US) {
+    const int64_t leeway_us = get_leeway_us(t);
+    const int64_t first_us = t->versions[0].asked_us / DUE_SECOND_US * DUE_SECOND_US - leeway_us;
+
+    for (int64_t at_us = first_us; at_us <= end_us; at_us += DUE_SECOND_US) {
         if (is_due_at(t, at_us)) {
-            const struct history h = read_history(t, at_us, at_us);
+            const struct history h = read_history(t, at_us - leeway_us, at_us + leeway_us);
             struct due_firing *f = due_add_firing(t, "", at_us);
             f->is_optional = h.was_retimed;
             f->must_skip = !h.was_active;
@@ -494,7 +558,8 @@ static bool is_run_of(const struct record *r, const struct due_firing *f)
         strcmp(due_kind_name(s->kind), run_trigger_name((enum run_trigger)r->run.trigger)) != 0) {
         return false;
     }
-    if (s->kind != DUE_AFTER && s->kind != DUE_THEN && r->run.created_us < f->at_us - SLACK_US) {
+    if (s->kind != DUE_AFTER && s->kind != DUE_THEN &&
+        r->run.created_us < f->at_us - SLACK_US - get_leeway_us(f->trigger)) {
         return false;
     }
     return s->kind == DUE_FAN_IN || strcmp(r->key, f->key) == 0;
@@ -539,13 +604,15 @@ static unsigned rate_match(const struct record *r, const struct due_firing *f)
 /* Does an outage explain the missed range that begins with this firing? */
 static bool may_be_missed(const struct due_firing *first, const struct record *r)
 {
-    const struct history h = read_history(first->trigger, first->at_us, r->run.created_us);
+    const int64_t skew_us = due_get_skew_us();
+    const struct history h =
+        read_history(first->trigger, first->at_us - skew_us, r->run.created_us);
     const int64_t late_us = h.deadline_min_s * DUE_SECOND_US;
-    const int64_t age_us = r->run.created_us - r->last_us;
+    const int64_t age_us = r->run.created_us + skew_us - r->last_us;
     const int64_t kept = h.catch_ups == BIT(DUE_ALL) ? CATCH_UP_MAX : 1;
 
-    if (find_closed_us(first) < first->at_us + late_us ||
-        r->run.created_us < first->at_us + late_us) {
+    if (find_closed_us(first) + skew_us < first->at_us + late_us ||
+        r->run.created_us + skew_us < first->at_us + late_us) {
         return false;
     }
     return age_us >= kept * h.period_min_s * DUE_SECOND_US ||
@@ -636,7 +703,8 @@ static bool may_overlap(const struct due_firing *f)
                                   r->trigger->spec.is_removed &&
                                   r->run.created_us < f->trigger->versions[0].answered_us;
         if ((r->trigger == f->trigger || is_inherited) && !is_missed(&r->run) &&
-            r->run.scheduled_us < f->at_us && find_settled_us(r->run.ended_us) >= f->at_us) {
+            r->run.scheduled_us < f->at_us &&
+            find_settled_us(r->run.ended_us) >= f->at_us - due_get_skew_us()) {
             return true;
         }
     }

@@ -11,7 +11,8 @@
  *
  * A firing is open from its time until the cluster has been healthy for DUE_SETTLE_S. A pause or an
  * edit of the times may skip an open firing, and deleting the trigger may drop it. All times are
- * those of a right wall clock.
+ * those of a right wall clock. A schedule fires by its node's clock, so its firings may be early or
+ * late by due_get_skew_us().
  */
 #ifndef TESTS_LIB_VIRTUAL_DUE_H
 #define TESTS_LIB_VIRTUAL_DUE_H
@@ -107,6 +108,9 @@ void due_begin_fault(bool lacks_image);
 void due_end_fault(void);
 void due_note_exit(const struct virtual_host *h, bool is_killed);
 void due_note_split(void);
+void due_note_run(const struct run *run); /* a node reports a change of the run */
+/* Returns the largest error of a node's clock, in whole seconds. */
+int64_t due_get_skew_us(void);
 /* Has every run ended, and started what follows it? All nodes must be up. */
 bool due_is_at_rest(void);
 /* Prints each violation, and ends the program if there is one. Schedules have ended at end_us. */

@@ -422,6 +422,7 @@ static void on_change(void *arg, const struct run *run)
     log_debug("run %s of %s, planned for %lld ms, is %s: %s", base_id_text(run->id, id), run->job,
               (long long)planned_us / 1000, run_state_name((enum run_state)run->state), run->cause);
     all.changes++;
+    due_note_run(run);
     if (run_is_ended(run) && ulid_eq(run->id, all.submitted)) {
         memset(&all.submitted, 0, sizeof all.submitted);
     }
@@ -562,7 +563,9 @@ void firing_begin(uint64_t seed, uint32_t nodes, uint32_t seconds)
     due_begin();
     virtual_cluster_start(&all.cluster);
     for (uint32_t i = 0; i < nodes; i++) {
-        virtual_hosts[i].wall_off_us %= DUE_SECOND_US / 10;
+        if (getenv("CLOCK_SKEW") == NULL) {
+            virtual_hosts[i].wall_off_us %= DUE_SECOND_US / 10;
+        }
         virtual_node_start(&virtual_hosts[i]);
     }
     SCRIPT_AWAIT(firing_has_recovered());
@@ -571,7 +574,7 @@ void firing_begin(uint64_t seed, uint32_t nodes, uint32_t seconds)
 
 bool firing_is_over(void)
 {
-    return due_now_us() > all.end_us;
+    return due_now_us() - due_get_skew_us() > all.end_us;
 }
 
 struct due_totals firing_end(void)

@@ -449,13 +449,22 @@ static void apply_job(const char *name, const char *after)
 
 /* ---- the faults ---- */
 
+static bool has_all_replicas(struct virtual_host *h)
+{
+    struct virtual_host *was = virtual_be(h); /* by another clock the node seems to have stalled */
+    uint32_t takers[MEMBER_IDS_MAX];
+    const bool has_all = virtual_node_is_ready(h) && runs_is_membership_settled(h->node) &&
+                         runs_list_replica_candidates(h->node, takers) + 1 == virtual_hosts_len &&
+                         runs_count_under_replicated(h->node) == 0;
+
+    (void)virtual_be(was);
+    return has_all;
+}
+
 static bool has_recovered(void)
 {
-    for (const struct virtual_host *h = virtual_hosts; h < virtual_hosts + virtual_hosts_len; h++) {
-        uint32_t takers[MEMBER_IDS_MAX];
-        if (!virtual_node_is_ready(h) || !runs_is_membership_settled(h->node) ||
-            runs_list_replica_candidates(h->node, takers) + 1 != virtual_hosts_len ||
-            runs_count_under_replicated(h->node) != 0) {
+    for (struct virtual_host *h = virtual_hosts; h < virtual_hosts + virtual_hosts_len; h++) {
+        if (!has_all_replicas(h)) {
             return false;
         }
     }
@@ -577,7 +586,6 @@ static void begin_world(uint64_t seed)
     virtual_box_ended = on_program_ended;
     virtual_cluster_start(&cluster);
     for (uint32_t i = 0; i < cluster.nodes; i++) {
-        virtual_hosts[i].wall_off_us %= SECOND_US;
         virtual_hosts[i].disk_us = draw_below(2) == 0 ? 2000 : 30000;
     }
     start_stopped_nodes();
