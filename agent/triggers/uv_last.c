@@ -306,29 +306,32 @@ static struct str get_last_run_id(const struct node *n, struct str key)
     return known && str_cmp(row.value, here) > 0 ? row.value : here;
 }
 
-void triggers_write_last_run(const struct triggers_one *t, struct json_w *w)
+struct ulid triggers_get_last_run(const struct node *n, const char *job, unsigned kind,
+                                  const struct trigger *t)
 {
     char key[KEY_CAP];
-    struct str run =
-        get_last_run_id(t->node, format_row_key(key, t->job->name, t->kind->run, t->common));
-    struct ulid id;
+    struct ulid id = { { 0 } };
 
-    if (ulid_parse(run, &id) == 0) {
+    (void)ulid_parse(get_last_run_id(n, format_row_key(key, job, kind, t)), &id);
+    return id;
+}
+
+void triggers_write_last_run(const struct triggers_one *t, struct json_w *w)
+{
+    const struct ulid id = triggers_get_last_run(t->node, t->job->name, t->kind->run, t->common);
+
+    if (!ulid_is_zero(id)) {
         json_kv_obj(w, "last");
         json_kv_time(w, "at", (int64_t)ulid_ms(id) * 1000);
-        json_kv_str(w, "run", run);
+        json_kv_ulid(w, "run", id);
         json_w_end(w);
     }
 }
 
 int64_t triggers_get_last_run_time_us(const struct triggers_one *t)
 {
-    char key[KEY_CAP];
-    const struct str run =
-        get_last_run_id(t->node, format_row_key(key, t->job->name, t->kind->run, t->common));
-    struct ulid id;
-
-    return ulid_parse(run, &id) == 0 ? (int64_t)ulid_ms(id) * 1000 : 0;
+    return (int64_t)ulid_ms(triggers_get_last_run(t->node, t->job->name, t->kind->run, t->common)) *
+           1000;
 }
 
 static void free_pending_row(struct firings *all, struct firing *f)
@@ -394,11 +397,7 @@ void triggers_delete_skip_count(const struct triggers_one *t)
 
 static void on_job_deleted(struct node *n, const char *job)
 {
-    AUTO_BUF struct buf keys = BUF_INIT(WAITING_MAX * KEY_CAP);
-    struct table_walk walk = { .type = TABLE_FIRED };
-    struct table_row_view row;
     char prefix[KEY_CAP];
-    struct str key;
 
     (void)snprintf(prefix, sizeof prefix, "%s/", job);
     LIST_EACH_SAFE (l, &n->firings->waiting) {
@@ -407,14 +406,7 @@ static void on_job_deleted(struct node *n, const char *job)
             free_pending_row(n->firings, f);
         }
     }
-    while (table_next(table_core(n->table), &walk, &row)) {
-        if (str_starts(row.key, prefix)) {
-            buf_addf(&keys, "%.*s\n", STR_ARG(row.key));
-        }
-    }
-    for (struct str rest = buf_str(&keys); str_split(&rest, '\n', &key);) {
-        (void)table_remove(n->table, TABLE_FIRED, key, NULL, NULL, NULL);
-    }
+    triggers_remove_rows(n, TABLE_FIRED, prefix, INT64_MAX);
 }
 
 static int start_last_run_tracking(struct node *n, struct err *e)

@@ -72,6 +72,23 @@ int triggers_write_row(struct node *n, unsigned type, struct str key, struct str
     return table_write(n->table, type, key, value, done, arg, e);
 }
 
+void triggers_remove_rows(struct node *n, unsigned type, const char *prefix, int64_t before_ms)
+{
+    AUTO_BUF struct buf keys = BUF_INIT(SIZE_MAX / 2);
+    struct table_walk walk = { .type = type };
+    struct table_row_view row;
+    struct str key;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (str_starts(row.key, prefix) && row.written_ms < before_ms) {
+            (void)buf_addf(&keys, "%.*s\n", STR_ARG(row.key));
+        }
+    }
+    for (struct str rest = buf_str(&keys); str_split(&rest, '\n', &key);) {
+        (void)table_remove(n->table, type, key, NULL, NULL, NULL);
+    }
+}
+
 void triggers_report_refused_rows(struct node *n, const struct problem_sink *sink)
 {
     for (size_t i = 0; i < TRIGGERS_ROW_USAGES; i++) {

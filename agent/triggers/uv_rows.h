@@ -24,7 +24,9 @@ struct triggers_row_usage {
  * has its share. */
 int triggers_write_row(struct node *n, unsigned type, struct str key, struct str value,
                        table_done_fn *done, void *arg, struct err *e);
-/* Reports each tenant for which that has happened in the last hour. */
+/* Removes the rows whose keys begin with `prefix`, if they were written before before_ms. */
+void triggers_remove_rows(struct node *n, unsigned type, const char *prefix, int64_t before_ms);
+/* Reports each tenant whose write was refused in the last hour. */
 void triggers_report_refused_rows(struct node *n, const struct problem_sink *sink);
 
 #endif

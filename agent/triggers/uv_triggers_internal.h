@@ -81,7 +81,6 @@ struct triggers {
     void *own[TRIGGER_KINDS_LEN]; /* each kind's per-node state */
     uint64_t walks;
     struct pipelines *pipelines;
-    struct triggers_waiting *waiting;     /* see after/uv_waiting.c */
     bool is_loading_pipelines;            /* those that were running when the node started */
     struct deliveries_adopting *adopting; /* see uv_deliveries_run.c; NULL: idle */
     struct scope_timer timer;             /* retries loading the job documents */
@@ -286,6 +285,9 @@ void triggers_write_schedule_refusal(const struct triggers_one *t, struct json_w
 bool triggers_schedule_is_active(const struct node *n, struct str job, struct str schedule);
 
 /* -- uv_last.c -- */
+/* Returns the last run that the trigger has started, or zero. kind: an enum run_trigger. */
+struct ulid triggers_get_last_run(const struct node *n, const char *job, unsigned kind,
+                                  const struct trigger *t);
 /* Writes a trigger's "last" member for a list, if it has started a run. */
 void triggers_write_last_run(const struct triggers_one *t, struct json_w *w);
 /* Returns when the trigger last started a run; 0: never. */

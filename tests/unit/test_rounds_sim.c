@@ -1,5 +1,8 @@
 /* The rounds of a fan-in on whole nodes, which die or leave. */
+#include <stdio.h>
+
 #include "agent/jobs/uv_store.h"
+#include "agent/triggers/schedules/zone.h"
 #include "agent/triggers/uv_triggers.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
@@ -165,4 +168,134 @@ SCENARIO(skipped_ends_stay_counted_when_their_node_is_gone)
     script_pass(60);
     assert_int_equal(count_skips(0), 2);
     virtual_cluster_stop();
+}
+
+/* ---- keys that expire, and runs that cannot be found ---- */
+
+static unsigned succeeded_reports, failed_reports;
+static struct ulid last_rates;
+
+static void count_report(void *arg, const struct run *run)
+{
+    if (strcmp(run->job, "report") == 0 && run_owner(run) == ((struct node *)arg)->id32) {
+        succeeded_reports += run->state == RUN_SUCCEEDED;
+        failed_reports += run->state == RUN_FAILED;
+    } else if (strcmp(run->job, "rates") == 0) {
+        last_rates = run->id;
+    }
+}
+
+static void watch_reports(size_t host)
+{
+    struct node *n = virtual_hosts[host].node;
+
+    assert_non_null(watch_run(n, NULL, count_report, n));
+}
+
+/* No run has a replica. */
+static void begin_counting_reports(uint32_t nodes)
+{
+    script_begin(&(struct script_cluster){ test_seed("rounds"), nodes, 1, 1 });
+    succeeded_reports = failed_reports = 0;
+    last_rates = (struct ulid){ { 0 } };
+    for (size_t host = 0; host < nodes; host++) {
+        watch_reports(host);
+    }
+}
+
+static void restart_host(size_t host)
+{
+    virtual_node_start(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[host]));
+    watch_reports(host);
+}
+
+static void let_keys_expire(void)
+{
+    for (size_t host = 0; host < virtual_hosts_len; host++) {
+        virtual_hosts[host].wall_off_us += (JOB_STORE_KEY_HOURS + 1) * INT64_C(3600000000);
+    }
+    script_pass(180);
+}
+
+/* Gives the job a monthly schedule whose next time is so many seconds from now. */
+static void apply_monthly_job(const char *name, int64_t seconds)
+{
+    const struct trigger_civil c =
+        trigger_convert_seconds_to_date(virtual_wall_us(virtual_now_us()) / 1000000 + seconds);
+    char more[128];
+
+    (void)snprintf(
+        more, sizeof more,
+        ",\"timeout\":\"72h\",\"triggers\":{\"schedules\":[{\"cron\":\"%d %d %d %d * *\"}]}",
+        c.second, c.minute, c.hour, c.day);
+    script_apply_named(0, name, more);
+}
+
+static void apply_report(const char *first)
+{
+    char more[128];
+
+    (void)snprintf(more, sizeof more, ",\"triggers\":{\"after\":[{\"job\":[\"%s\",\"orders\"]}]}",
+                   first);
+    script_apply_named(0, "report", more);
+}
+
+SCENARIO(an_end_that_returns_after_its_key_has_expired_does_not_start_its_round_again)
+{
+    begin_counting_reports(NODES);
+    script_apply(0, "");
+    apply_monthly_job("orders", 30);
+    apply_report("job");
+    (void)script_accept(2, "");
+    pass_seconds(5);
+    script_power_off(2);
+    pass_seconds(60);
+    assert_int_equal(succeeded_reports, 1);
+    let_keys_expire();
+    restart_host(2);
+    pass_seconds(120);
+    assert_int_equal(succeeded_reports, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_round_awaits_a_run_that_is_only_on_a_missing_node)
+{
+    size_t owner = 0;
+
+    begin_counting_reports(NODES);
+    apply_monthly_job("rates", 10);
+    apply_monthly_job("orders", 40);
+    apply_report("rates");
+    script_pass(15);
+    while (!script_owns_run(owner, last_rates)) {
+        assert_true(++owner < NODES);
+    }
+    script_power_off(owner);
+    pass_seconds(60);
+    restart_host(owner);
+    pass_seconds(60);
+    assert_int_equal(failed_reports, 0);
+    assert_int_equal(succeeded_reports, 1);
+    virtual_cluster_stop();
+}
+
+/* `orders` ends before or after the key of `rates` expires. */
+SCENARIO(a_round_awaits_a_run_that_outlasts_its_key)
+{
+    for (int hours = 0; hours <= JOB_STORE_KEY_HOURS + 1; hours += JOB_STORE_KEY_HOURS + 1) {
+        begin_counting_reports(1);
+        apply_monthly_job("rates", 10);
+        apply_monthly_job("orders", hours * 3600 + (hours != 0 ? 240 : 20));
+        apply_report("rates");
+        script_pass(15);
+        virtual_jobs.run_min_us = virtual_jobs.run_max_us = 100000;
+        script_pass(15);
+        let_keys_expire();
+        script_pass(60);
+        assert_int_equal(failed_reports + succeeded_reports, 0);
+        pass_seconds(10);
+        assert_int_equal(succeeded_reports, 1);
+        virtual_cluster_stop();
+    }
 }

@@ -51,11 +51,11 @@ TEST(what_counts_for_another_document)
     struct trigger_after y = x;
 
     y.payload = y.common.paused = true;
-    assert_true(trigger_after_has_same_dependencies(&x, &y));
+    assert_int_equal(trigger_after_hash_dependencies(&x), trigger_after_hash_dependencies(&y));
     y.on = TRIGGER_AFTER_FAILED;
-    assert_false(trigger_after_has_same_dependencies(&x, &y));
+    assert_int_not_equal(trigger_after_hash_dependencies(&x), trigger_after_hash_dependencies(&y));
     y = after(TRIGGER_AFTER_ENDED, "a", "b", "c");
-    assert_false(trigger_after_has_same_dependencies(&x, &y));
+    assert_int_not_equal(trigger_after_hash_dependencies(&x), trigger_after_hash_dependencies(&y));
     y = after(TRIGGER_AFTER_ENDED, "a", "c", NULL);
-    assert_false(trigger_after_has_same_dependencies(&x, &y));
+    assert_int_not_equal(trigger_after_hash_dependencies(&x), trigger_after_hash_dependencies(&y));
 }

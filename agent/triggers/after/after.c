@@ -2,6 +2,10 @@
 
 #include <string.h>
 
+#include "common/map.h"
+
+enum { HASH_BITS = 20 };
+
 _Static_assert(TRIGGER_AFTER_JOBS_MAX < 32, "one bit for each job of a fan-in");
 
 size_t trigger_after_find_row(const struct trigger_after *a, const char *job)
@@ -49,15 +53,15 @@ const char *trigger_after_get_job(const struct trigger_after *a, size_t row)
     return a->jobs[at != NULL ? (size_t)(at - a->rows) : row];
 }
 
-bool trigger_after_has_same_dependencies(const struct trigger_after *a,
-                                         const struct trigger_after *b)
+uint32_t trigger_after_hash_dependencies(const struct trigger_after *a)
 {
-    bool same = a->on == b->on && a->jobs_len == b->jobs_len;
+    uint64_t hash = map_hash(a->on, 0, &a->common.created_us, sizeof a->common.created_us);
 
-    for (size_t k = 0; same && k < a->jobs_len; k++) {
-        same = strcmp(trigger_after_get_job(a, k), trigger_after_get_job(b, k)) == 0;
+    for (size_t row = 0; row < a->jobs_len; row++) {
+        const char *job = trigger_after_get_job(a, row);
+        hash = map_hash(hash, 0, job, strlen(job));
     }
-    return same;
+    return (uint32_t)(hash >> (64 - HASH_BITS));
 }
 
 enum trigger_after_on trigger_after_classify_run_end(const struct run *run,

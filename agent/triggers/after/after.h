@@ -28,9 +28,8 @@ size_t trigger_after_find_row(const struct trigger_after *a, const char *job);
 uint32_t trigger_after_list_rows(const struct trigger_after *a);
 /* Returns the job that has this value in a->rows. */
 const char *trigger_after_get_job(const struct trigger_after *a, size_t row);
-/* Do both triggers wait for the same outcome of the same jobs? Then the runs counted for one are
- * valid for the other. */
-bool trigger_after_has_same_dependencies(const struct trigger_after *a,
-                                         const struct trigger_after *b);
+/* Stands for the trigger's creation, its jobs and their outcome. The ends that were counted for a
+ * trigger stay valid after an edit that keeps the hash. */
+uint32_t trigger_after_hash_dependencies(const struct trigger_after *a);
 
 #endif

@@ -22,13 +22,6 @@ bool trigger_input_makes_batch(enum trigger_input_form form)
            form == TRIGGER_INPUT_ITEMS;
 }
 
-static void record_allocation_failure(struct trigger_input *in, const struct buf *b)
-{
-    if (buf_error(b) != 0 && in->error.code == 0) {
-        (void)err_set(&in->error, -ENOMEM, "cannot create the payload");
-    }
-}
-
 /* ---- tar files ---- */
 
 static void write_zeros(struct trigger_input *in, size_t n)
@@ -64,7 +57,6 @@ static void write_file_header(struct trigger_input *in, const struct image_tar_e
     if (in->form == TRIGGER_INPUT_TAR) {
         buf_reset(&in->text);
         (void)buf_addf(&in->text, "%s%s", in->folder, from->path.p);
-        record_allocation_failure(in, &in->text);
         to.name = buf_str(&in->text);
         ustar_head(&to, &in->out);
     } else if (to.type == USTAR_FILE) {
@@ -99,31 +91,34 @@ static void convert_tar_bytes(struct trigger_input *in, struct str piece, bool i
         }
     }
     if (rc < 0) {
-        (void)err_say(&in->error, rc == -ENOMEM ? rc : -ENODATA,
-                      "that run's result files cannot be read: %s", err_text(&e));
+        (void)err_say(&in->error, -ENODATA, "that run's result files cannot be read: %s",
+                      err_text(&e));
     }
 }
 
 /* ---- lines ---- */
 
-static void finish_batch_line(struct trigger_input *in)
+/* Makes a run of the batch from the current line or item (`what`), without its last `cut` bytes. */
+static void finish_batch_run(struct trigger_input *in, const char *what, size_t cut)
 {
-    struct str line = buf_str(&in->text);
-    const size_t cr = str_ends(line, "\r") ? 1 : 0;
+    const struct str text = str_slice(buf_str(&in->text), 0, in->text.len - cut);
 
     in->line++;
-    line.n -= cr;
-    if (in->line_bytes - cr > JOB_PAYLOAD_MAX) {
+    if (in->line_bytes - cut > JOB_PAYLOAD_MAX) {
         (void)err_say(&in->error, -ENODATA,
-                      "line %" PRIu64 " of its output has %" PRIu64
+                      "%s %" PRIu64 " of its output has %" PRIu64
                       " bytes; the limit is %d (use each: file)",
-                      in->line, in->line_bytes, JOB_PAYLOAD_MAX);
-    } else if (str_trim(line).n != 0 && ++in->items <= RUN_BATCH_MAX) {
-        batch_text_line(line, &in->out);
+                      what, in->line, in->line_bytes, JOB_PAYLOAD_MAX);
+    } else if (str_trim(text).n != 0 && ++in->items <= RUN_BATCH_MAX) {
+        batch_text_line(text, &in->out);
     }
-    record_allocation_failure(in, &in->text);
     buf_reset(&in->text);
     in->line_bytes = 0;
+}
+
+static void finish_batch_line(struct trigger_input *in)
+{
+    finish_batch_run(in, "line", str_ends(buf_str(&in->text), "\r") ? 1 : 0);
 }
 
 static void split_into_batch_lines(struct trigger_input *in, struct str piece)
@@ -161,22 +156,6 @@ static void finish_json_part(struct trigger_input *in, bool has_succeeded)
     }
 }
 
-static void finish_batch_item(struct trigger_input *in)
-{
-    in->line += in->line_bytes != 0;
-    if (in->line_bytes > JOB_PAYLOAD_MAX) {
-        (void)err_say(&in->error, -ENODATA,
-                      "item %" PRIu64 " of its output has %" PRIu64
-                      " bytes; the limit is %d (use each: file)",
-                      in->line, in->line_bytes, JOB_PAYLOAD_MAX);
-    } else if (in->line_bytes != 0 && ++in->items <= RUN_BATCH_MAX) {
-        batch_text_line(buf_str(&in->text), &in->out);
-    }
-    record_allocation_failure(in, &in->text);
-    buf_reset(&in->text);
-    in->line_bytes = 0;
-}
-
 /* Takes a byte of valid JSON. Returns true if it belongs to an item; space between tokens does not.
  */
 static bool scan_list_byte(struct trigger_input *in, char c)
@@ -194,7 +173,7 @@ static bool scan_list_byte(struct trigger_input *in, char c)
         return false;
     }
     if (in->depth == 1 && (c == ',' || c == ']')) {
-        finish_batch_item(in);
+        finish_batch_run(in, "item", 0);
         return false;
     }
     in->is_in_string = c == '"';
@@ -216,7 +195,6 @@ static void write_part_as_json_value(struct trigger_input *in)
 {
     struct json_w w;
 
-    record_allocation_failure(in, &in->text);
     if (json_check_feed(&in->json, buf_str(&in->text)) && json_check_finish(&in->json)) {
         (void)buf_addstr(&in->out, buf_str(&in->text));
         return;
@@ -238,7 +216,7 @@ void trigger_input_init(struct trigger_input *in, enum trigger_input_form form, 
 {
     *in = (struct trigger_input){ .form = form, .is_join = is_join };
     buf_init(&in->out, OUT_MAX);
-    buf_init(&in->text, TRIGGER_INPUT_VALUES_MAX);
+    buf_init(&in->text, OUT_MAX);
     if (trigger_input_makes_batch(form)) {
         batch_rules_line(rules, &in->out);
     } else if (is_json_format(in) && is_join) {
@@ -311,7 +289,6 @@ void trigger_input_feed_bytes(struct trigger_input *in, struct str piece)
     } else {
         (void)buf_addstr(&in->out, text);
     }
-    record_allocation_failure(in, &in->out);
 }
 
 void trigger_input_end_run_output(struct trigger_input *in, bool has_succeeded)
@@ -328,7 +305,6 @@ void trigger_input_end_run_output(struct trigger_input *in, bool has_succeeded)
     } else if (in->form == TRIGGER_INPUT_VALUES) {
         write_part_as_json_value(in);
     }
-    record_allocation_failure(in, &in->out);
 }
 
 void trigger_input_end_source_job(struct trigger_input *in)
@@ -346,5 +322,4 @@ void trigger_input_finish(struct trigger_input *in)
     } else if (in->form == TRIGGER_INPUT_TAR) {
         write_zeros(in, USTAR_END);
     }
-    record_allocation_failure(in, &in->out);
 }

@@ -16,6 +16,7 @@ static bool is_better(const struct trigger_round_end *a, const struct trigger_ro
 bool trigger_round_add(struct trigger_round *r, uint64_t number, size_t job,
                        struct trigger_round_end end)
 {
+    const struct ulid run = end.run;
     bool has_changed = number > r->number;
 
     if (number < r->number) {
@@ -30,8 +31,9 @@ bool trigger_round_add(struct trigger_round *r, uint64_t number, size_t job,
             r->ends[job][i] = end;
             end = kept;
             has_changed = true;
-        } else if (!is_better(&kept, &end)) {
-            break;
+        }
+        if (ulid_eq(kept.run, run)) {
+            break; /* a run has one rank, its highest */
         }
     }
     return has_changed;
@@ -48,6 +50,32 @@ bool trigger_round_join(struct trigger_round *r, const struct trigger_round *oth
         }
     }
     INSIST(r->number >= before && r->number >= other->number);
+    return has_changed;
+}
+
+static bool has_input(const struct run_inputs *inputs, struct ulid run)
+{
+    for (size_t i = 0; i < inputs->len; i++) {
+        if (ulid_eq(inputs->runs[i], run)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool trigger_round_mark_used(struct trigger_round *r, const struct run_inputs *inputs)
+{
+    bool has_changed = false;
+
+    for (size_t job = 0; job < TRIGGER_AFTER_JOBS_MAX; job++) {
+        for (size_t i = 0; i < TRIGGER_ROUND_RIVALS; i++) {
+            struct trigger_round_end end = r->ends[job][i];
+            if (end.rank != 0 && has_input(inputs, end.run)) {
+                end.rank |= TRIGGER_ROUND_USED;
+                has_changed |= trigger_round_add(r, r->number, job, end);
+            }
+        }
+    }
     return has_changed;
 }
 
@@ -148,7 +176,12 @@ enum trigger_round_step trigger_round_count_end(struct trigger_round *rounds, ui
     }
     INSIST(e->number > e->passed);
     struct trigger_round *r = &rounds[e->number % TRIGGER_ROUND_ROWS];
-    *ret_changed = trigger_round_add(r, e->number, e->job, (struct trigger_round_end){ e->run, 1 });
+    if (r->number == e->number && (r->ends[e->job][0].rank & TRIGGER_ROUND_USED) != 0) {
+        return trigger_round_settle(e,
+                                    &(struct run_inputs){ { r->ends[e->job][0].run }, .len = 1 });
+    }
+    *ret_changed = trigger_round_add(r, e->number, e->job,
+                                     (struct trigger_round_end){ e->run, TRIGGER_ROUND_FIT });
     if (r->number > e->number || is_full(r, jobs)) {
         return TRIGGER_ROUND_START;
     }
@@ -172,12 +205,7 @@ struct run_inputs trigger_round_list_inputs(const struct trigger_round *r, uint3
 enum trigger_round_step trigger_round_settle(struct trigger_round_entry *e,
                                              const struct run_inputs *inputs)
 {
-    bool is_used = inputs->len == 0;
-
-    for (size_t i = 0; i < inputs->len; i++) {
-        is_used |= ulid_eq(inputs->runs[i], e->run);
-    }
-    if (is_used) {
+    if (inputs->len == 0 || has_input(inputs, e->run)) {
         return TRIGGER_ROUND_CLOSE;
     }
     if (e->has_met_rival) {
@@ -198,7 +226,8 @@ bool trigger_round_add_planned_end(struct trigger_round *r, const struct trigger
     if (has_fit_end(r, e)) {
         return false;
     }
-    const uint64_t rank = e->is_unfit ? 0 : r->ends[e->job][0].rank + 1;
+    const uint64_t best = r->ends[e->job][0].rank & ~(uint64_t)TRIGGER_ROUND_USED;
+    const uint64_t rank = e->is_unfit ? 0 : best + TRIGGER_ROUND_FIT;
     return trigger_round_add(r, e->number, e->job, (struct trigger_round_end){ e->run, rank });
 }
 
@@ -215,8 +244,13 @@ uint32_t trigger_round_list_failed_jobs(const struct trigger_round *r, uint32_t 
 enum trigger_round_step trigger_round_judge(const struct trigger_round *r, uint32_t jobs,
                                             uint32_t absent)
 {
+    uint32_t unused = jobs;
+
+    for (size_t job = 0; job < TRIGGER_AFTER_JOBS_MAX; job++) {
+        unused &= (r->ends[job][0].rank & TRIGGER_ROUND_USED) != 0 ? ~(1U << job) : UINT32_MAX;
+    }
     if (is_full(r, jobs)) {
-        return TRIGGER_ROUND_START;
+        return unused != 0 ? TRIGGER_ROUND_START : TRIGGER_ROUND_CLOSE;
     }
     if (trigger_round_list_failed_jobs(r, absent) != 0) {
         return TRIGGER_ROUND_FAIL;

@@ -17,6 +17,9 @@ enum {
     TRIGGER_ROUND_ROWS = 17,
     TRIGGER_ROUND_RIVALS = 2, /* ends of one job that a round keeps */
     TRIGGER_ROUND_BYTES_MAX = 1024,
+    TRIGGER_ROUND_USED =
+        1,                 /* is added to the rank of an end that the round's run has as an input */
+    TRIGGER_ROUND_FIT = 2, /* the rank of a new end, and the step to an end that replaces it */
 };
 
 struct trigger_round_end {
@@ -34,6 +37,7 @@ struct trigger_round {
 bool trigger_round_join(struct trigger_round *r, const struct trigger_round *other);
 bool trigger_round_add(struct trigger_round *r, uint64_t number, size_t job,
                        struct trigger_round_end end);
+bool trigger_round_mark_used(struct trigger_round *r, const struct run_inputs *inputs);
 /* Returns the jobs that have an end with a rank. */
 uint32_t trigger_round_list_fit_jobs(const struct trigger_round *r);
 void trigger_round_encode(const struct trigger_round *r, struct buf *out);

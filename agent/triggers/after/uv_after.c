@@ -33,12 +33,9 @@ enum {
 
 /* The per-node state of `after` triggers. */
 struct triggers_after {
-    struct node *node;
-    struct list waiting; /* struct following: their fan-in's rows are not durable yet */
+    struct list ends;    /* struct following with a `fan` */
     struct map *entries; /* struct open_entry by its key */
     bool has_more;       /* the store has open entries that did not fit into `entries` */
-    uint64_t files;      /* payload files made so far; numbers their names */
-    uint64_t rows_written, rows_durable; /* counts of fan-in row writes */
     struct log_limit limit;
 };
 
@@ -64,7 +61,7 @@ struct open_entry {
 /* A pending start of a job after a run's end. It has its own scope. */
 struct following {
     struct runs_firing firing;
-    struct list link; /* in triggers_after.waiting, until the firing begins */
+    struct list link; /* in triggers_after.ends, or alone */
     struct node *node;
     struct triggers_follower what;
     struct open_entry *entry;
@@ -72,10 +69,9 @@ struct following {
     struct query *retry; /* instead of `entry`: a user's retry of a step that lacked its input */
     enum run_outbox_role role;
     struct run_step step; /* of the new run; no root: the run is no step */
-    uint64_t rows;        /* do not submit before rows_durable reaches this value */
+    bool is_owned;        /* with `fan`: this node was found to own the ended run */
     unsigned read_errors;
-    uint32_t awaited;           /* the missing node that may have a part of the payload; 0: none */
-    const struct run *accepted; /* while the firing finishes: its run, or NULL */
+    uint32_t awaited; /* the missing node that may have a part of the payload; 0: none */
     /* for the current try */
     struct triggers_payload *payload; /* NULL: the job gets no payload */
     const struct pipeline_view *view; /* NULL: it is not needed */
@@ -94,13 +90,14 @@ static void scan_pending_outboxes(struct node *n);
 static void on_outbox_entry_delivered(void *arg, const struct run *run)
 {
     struct open_entry *x = arg;
-    struct triggers_after *a = get_after_trigger_state(x->node);
+    struct node *n = x->node;
+    struct triggers_after *a = get_after_trigger_state(n);
 
     (void)map_remove(a->entries, get_outbox_entry_key(x));
     (void)scope_end(scope_of(x));
     if (a->has_more && a->entries->len <= WAITING_MAX / 2) {
         a->has_more = false;
-        scan_pending_outboxes(a->node);
+        scan_pending_outboxes(n);
     }
 }
 
@@ -118,7 +115,9 @@ static void on_round_number_stored(void *arg, const struct run *run)
     unref_outbox_entry(arg);
 }
 
-void triggers_record_round_number(struct open_entry *x, uint64_t round)
+/* Stores which round an end has joined. The run's next owner needs that if later rounds have taken
+ * the round's row. */
+static void record_round_number(struct open_entry *x, uint64_t round)
 {
     if (x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.round != round) {
         x->entry.round = round;
@@ -128,13 +127,31 @@ void triggers_record_round_number(struct open_entry *x, uint64_t round)
     }
 }
 
+static void on_rows_stored(void *arg, int status)
+{
+    if (!scope_ended(scope_of(arg))) {
+        unref_outbox_entry(arg);
+    }
+}
+
+/* Keeps the outbox entry open until the members have the count of a skip, or a round's row. */
+static void await_durable_rows(struct open_entry *x)
+{
+    if (x != NULL) {
+        x->users++;
+        if (table_confirm(x->node->table, on_rows_stored, x) != 0) {
+            x->users--;
+        }
+    }
+}
+
 /* ---- starting jobs ---- */
 
 /* Finishes a pending start, because the job has started or never will. */
 static void finish_pending_start(struct following *f)
 {
     if (f->fan != NULL) {
-        triggers_finish_round(f->fan, f->accepted);
+        await_durable_rows(f->entry);
     }
     unref_outbox_entry(f->entry);
     list_remove(&f->link);
@@ -186,6 +203,42 @@ static const struct trigger_after *find_after_trigger(const struct node *n,
     return a != NULL && trigger_after_matches_outcome(a, o->prior, o->end) ? a : NULL;
 }
 
+/* Finishes the pending start of a fan-in's end, if that is the step. */
+static bool close_round_end(struct following *f, const struct trigger_after *a,
+                            enum trigger_round_step step)
+{
+    if (step != TRIGGER_ROUND_SKIP && step != TRIGGER_ROUND_CLOSE) {
+        record_round_number(f->entry, f->fan->stored.round);
+        return false;
+    }
+    if (step == TRIGGER_ROUND_SKIP) {
+        triggers_count_skipped_step(f->node, &f->fan->what, &a->common);
+    } else if (a != NULL && f->entry->earlier) {
+        triggers_uncount_skipped_step(f->node, &f->fan->what, &a->common);
+    }
+    finish_pending_start(f);
+    return true;
+}
+
+/* The round's other ends look at once, before a later round can take its row. */
+static void finish_round(struct following *f, const struct trigger_after *a, const struct run *run)
+{
+    const uint64_t number = f->fan->entry.number;
+    const enum trigger_round_step step = triggers_settle_round(f->fan, a, run);
+
+    LIST_EACH_SAFE (l, &get_after_trigger_state(f->node)->ends) {
+        struct following *other = LIST_ITEM(l, struct following, link);
+        if (other->is_owned && !other->fan->is_due && other->fan->entry.number == number &&
+            other->what.place == f->what.place && strcmp(other->what.job, f->what.job) == 0) {
+            (void)close_round_end(other, a, triggers_advance_round(other->fan, a));
+        }
+    }
+    f->fan->is_due = false;
+    if (!close_round_end(f, a, step)) {
+        runs_firing_postpone(&f->firing, "");
+    }
+}
+
 static void finish_firing(struct runs_firing *firing, const struct run *run)
 {
     struct following *f = (struct following *)firing;
@@ -193,10 +246,13 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
     const struct trigger_after *a =
         run != NULL && may_be_skipped ? find_after_trigger(f->node, &f->what) : NULL;
 
-    f->accepted = run;
     /* An earlier process may have counted a skip, and ended before it had closed the entry. */
     if (a != NULL) {
         triggers_uncount_skipped_step(f->node, &f->what, &a->common);
+    }
+    if (a != NULL && f->fan != NULL) {
+        finish_round(f, a, run);
+        return;
     }
     if (f->retry != NULL) {
         answer_retry_request(f->retry, run, "its job is gone");
@@ -216,30 +272,6 @@ static void on_start_refused(struct runs_firing *firing)
     if (f->retry != NULL) {
         skip_follower_run(f, PIPELINE_NO_STEP, firing->why);
     }
-}
-
-static void on_skip_count_stored(void *arg, int status)
-{
-    if (!scope_ended(scope_of(arg))) {
-        unref_outbox_entry(arg);
-    }
-}
-
-/* Keeps the outbox entry open until the count of a skip is durable. */
-static void await_durable_skip_count(struct open_entry *x)
-{
-    if (x != NULL) {
-        x->users++;
-        if (table_confirm(x->node->table, on_skip_count_stored, x) != 0) {
-            x->users--;
-        }
-    }
-}
-
-void triggers_close_round_entry(struct open_entry *x)
-{
-    await_durable_skip_count(x);
-    unref_outbox_entry(x);
 }
 
 /* If the trigger is paused, counts the end as skipped. Only the run's owner may do so. */
@@ -338,7 +370,7 @@ static void on_preceding_run_read(void *arg, int status, const struct run *run,
 
     const bool is_adopted = status == -ENOENT && f->entry != NULL; /* by another node */
     if (is_adopted || count_skip_if_paused(f)) {
-        await_durable_skip_count(f->entry);
+        await_durable_rows(f->entry);
         skip_follower_run(f, is_adopted ? PIPELINE_NO_STEP : PIPELINE_PAUSED,
                           "its trigger is paused");
         return;
@@ -403,19 +435,6 @@ static void on_idempotency_key_checked(void *arg, enum answer_code code, const s
     }
 }
 
-static void make_payload(struct following *f, const struct trigger_after *a)
-{
-    struct triggers_payload_args args = { a,
-                                          { { f->what.run, f->what.attempt, NULL } },
-                                          ++get_after_trigger_state(f->node)->files };
-
-    for (size_t k = 0; f->role == RUN_ROLE_JOIN && k < a->jobs_len; k++) {
-        const struct run *source = &pipeline_find_newest_step(f->view, a->jobs[k])->run;
-        args.sources[k] = (struct triggers_source){ source->id, source->attempt, source };
-    }
-    f->payload = triggers_payload_make(f->node, f->firing.try_scope, &args, on_payload_built, f);
-}
-
 /* Continues with a start that its pipeline allows. */
 static void prepare_follower_input(struct following *f, const struct trigger_after *a)
 {
@@ -436,7 +455,9 @@ static void prepare_follower_input(struct following *f, const struct trigger_aft
                roster_get_node_state(n, f->awaited) != ROSTER_REMOVED) {
         runs_firing_postpone(&f->firing, NULL);
     } else if (runs_firing_check_admission(&f->firing)) {
-        make_payload(f, a);
+        f->payload =
+            triggers_payload_make(n, f->firing.try_scope, a, &f->what,
+                                  f->role == RUN_ROLE_JOIN ? f->view : NULL, on_payload_built, f);
     }
 }
 
@@ -453,28 +474,40 @@ static void make_join_key(struct following *f, const struct trigger_after *a)
     memcpy(f->what.key, join.key, sizeof f->what.key);
 }
 
-static void prepare_join_step(struct following *f, const struct trigger_after *a)
+/* Finishes a start whose step exists, or whose preceding step no longer counts. The key does not
+ * tell: an entry that a retry has reopened may have started its step more than a day ago. */
+static bool skip_if_step_needless(struct following *f, const struct trigger_after *a)
 {
-    const enum pipeline_join join = pipeline_compute_join_state(f->view, a);
     const struct pipeline_step *prior = pipeline_find_step_by_run_id(f->view, f->what.run);
+    const bool is_join = f->role == RUN_ROLE_JOIN;
     uint8_t hash[32];
 
-    if (f->retry == NULL) {
+    if (is_join) {
         make_join_key(f, a);
     }
     triggers_hash_request(str_of(f->what.key), hash);
     /* When a join's input is replaced, the join's idempotency key changes only once that input has
      * a new run. Until then a step with that key is outdated, and does not count as the start. */
     const bool awaits_new_input =
-        join == PIPELINE_JOIN_EARLY &&
+        is_join && pipeline_compute_join_state(f->view, a) == PIPELINE_JOIN_EARLY &&
         pipeline_find_follower_step(f->view, run_outbox_follower(str_of(f->what.job), a->place)) ==
             NULL;
-    if (f->retry == NULL && !awaits_new_input &&
-        pipeline_has_step_with_request_hash(f->view, hash)) {
+    if (!awaits_new_input && pipeline_has_step_with_request_hash(f->view, hash)) {
         skip_follower_run(f, PIPELINE_STARTED, "");
-    } else if (f->retry == NULL && prior != NULL && prior->is_replaced) {
-        skip_follower_run(f, PIPELINE_EARLY, "the preceding step was replaced");
-    } else if (join == PIPELINE_JOIN_EARLY) {
+        return true;
+    }
+    if (prior != NULL && prior->is_replaced) {
+        skip_follower_run(f, is_join ? PIPELINE_EARLY : PIPELINE_NO_STEP, "");
+        return true;
+    }
+    return false;
+}
+
+static void prepare_join_step(struct following *f, const struct trigger_after *a)
+{
+    const enum pipeline_join join = pipeline_compute_join_state(f->view, a);
+
+    if (join == PIPELINE_JOIN_EARLY) {
         const bool lacks_job = pipelines_find_lacking_job(f->node, f->view, a) != NULL;
         skip_follower_run(f, lacks_job ? PIPELINE_LACKS_JOB : PIPELINE_EARLY,
                           "an earlier step did not end in the state that the trigger requires");
@@ -492,28 +525,12 @@ static void prepare_join_step(struct following *f, const struct trigger_after *a
     }
 }
 
-/* An entry that a retry has reopened may have started this step more than a day ago, when the key
- * has expired. */
-static void prepare_single_step(struct following *f, const struct trigger_after *a)
-{
-    const struct pipeline_step *prior = pipeline_find_step_by_run_id(f->view, f->what.run);
-    uint8_t hash[32];
-
-    triggers_hash_request(str_of(f->what.key), hash);
-    if (pipeline_has_step_with_request_hash(f->view, hash)) {
-        skip_follower_run(f, PIPELINE_STARTED, "");
-    } else if (prior != NULL && prior->is_replaced) {
-        skip_follower_run(f, PIPELINE_NO_STEP, "the preceding step was replaced");
-    } else {
-        prepare_follower_input(f, a);
-    }
-}
-
 /* v is NULL if the start needs no view of its pipeline. */
 static void prepare_follower_run(void *arg, const struct pipeline_view *v)
 {
     struct following *f = arg;
     const struct trigger_after *a = find_after_trigger(f->node, &f->what);
+    const bool is_step = v != NULL && f->role != RUN_ROLE_ENDING;
 
     f->view = v;
     if (a == NULL) {
@@ -522,109 +539,111 @@ static void prepare_follower_run(void *arg, const struct pipeline_view *v)
         runs_firing_postpone(&f->firing, "the first run of its pipeline is on a missing node");
     } else if (v != NULL && v->root == NULL && f->role == RUN_ROLE_ENDING) {
         skip_follower_run(f, PIPELINE_NO_STEP, "");
-    } else if (skip_if_pipeline_cancelled(f)) {
+    } else if (skip_if_pipeline_cancelled(f) ||
+               (is_step && f->retry == NULL && skip_if_step_needless(f, a))) {
         return;
-    } else if (v == NULL || f->role == RUN_ROLE_ENDING) {
-        prepare_follower_input(f, a);
+    } else if (f->role == RUN_ROLE_JOIN && is_step) {
+        prepare_join_step(f, a);
     } else {
-        (f->role == RUN_ROLE_JOIN ? prepare_join_step : prepare_single_step)(f, a);
+        prepare_follower_input(f, a);
+    }
+}
+
+static void prepare_start(struct following *f)
+{
+    struct node *n = f->node;
+    const struct ulid root = f->role == RUN_ROLE_ENDING ? f->what.run : f->step.root;
+
+    if (runs_find_awaited_replica(n, f->what.run) != 0) {
+        runs_firing_postpone(&f->firing, "a missing node may have started it");
+    } else if (ulid_is_zero(root) ||
+               (f->role == RUN_ROLE_SINGLE && pipelines_is_running_locally(n, root) &&
+                !pipelines_may_have_replaced_steps(n, root))) {
+        prepare_follower_run(f, NULL);
+    } else {
+        pipelines_read_steps_and_state(n, f->firing.try_scope, root, prepare_follower_run, f);
+    }
+}
+
+/* The members have the round's row, so they will not count its ends again even if this node dies
+ * after starting the job. status is ignored: a disk error must not hold the job back. */
+static void on_round_confirmed(void *arg, int status)
+{
+    if (!scope_ended(scope_of(arg))) {
+        prepare_start(arg);
+    }
+}
+
+/* An end that has to wait is a firing that is postponed, so it looks at its round once a second. */
+static void look_at_round(struct following *f)
+{
+    struct triggers_fan_end *e = f->fan;
+    const struct trigger_after *a = find_after_trigger(f->node, &f->what);
+    const enum trigger_round_step step = triggers_advance_round(e, a);
+
+    if (close_round_end(f, a, step)) {
+        return;
+    }
+    if (step == TRIGGER_ROUND_WAIT) {
+        runs_firing_postpone(&f->firing, e->write_error.code != 0 ? err_text(&e->write_error) : "");
+        return;
+    }
+    e->is_due = true;
+    memcpy(f->what.key, e->key, sizeof f->what.key);
+    f->step.inputs = e->inputs;
+    (void)table_confirm(f->node->table, on_round_confirmed, f);
+}
+
+/* A run that has failed over while this node was not active is counted by its new owner. */
+static void on_ended_run_read(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct following *f = arg;
+
+    if (status == -ENOENT) {
+        finish_pending_start(f);
+    } else if (fitness_may_start_runs(f->node)) {
+        f->is_owned = true;
+        look_at_round(f);
+    } else {
+        runs_firing_postpone(&f->firing, "");
     }
 }
 
 static void prepare_firing(struct runs_firing *firing)
 {
     struct following *f = (struct following *)firing;
-    struct node *n = f->node;
-    const struct ulid root = f->role == RUN_ROLE_ENDING ? f->what.run : f->step.root;
 
-    if (runs_find_awaited_replica(n, f->what.run) != 0) {
-        runs_firing_postpone(firing, "a missing node may have started it");
-    } else if (ulid_is_zero(root) ||
-               (f->role == RUN_ROLE_SINGLE && pipelines_is_running_locally(n, root) &&
-                !pipelines_may_have_replaced_steps(n, root))) {
-        prepare_follower_run(f, NULL);
+    if (f->fan == NULL || f->fan->is_due) {
+        prepare_start(f);
+    } else if (f->is_owned) {
+        look_at_round(f);
     } else {
-        pipelines_read_steps_and_state(n, firing->try_scope, root, prepare_follower_run, f);
-    }
-}
-
-/* Begins the firings that no longer wait for the rows of their fan-in. */
-static void begin_ready_firings(struct node *n)
-{
-    static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_firing,
-                                                      finish_firing, on_start_refused };
-
-    LIST_EACH_SAFE (l, &get_after_trigger_state(n)->waiting) {
-        struct following *f = LIST_ITEM(l, struct following, link);
-        if (f->rows > get_after_trigger_state(n)->rows_durable) {
-            return;
-        }
-        list_remove(l);
-        f->firing = (struct runs_firing){ .node = n, .job = f->what.job, .trigger = f->what.prior };
-        runs_firing_begin(&f->firing, &source);
-    }
-}
-
-/* Submits the jobs that waited for a fan-in's row. The members have confirmed the row, so they will
- * not count its runs again even if this node dies after starting the job. status is ignored: a disk
- * error must not hold the job back. */
-static void on_fan_in_row_stored(void *arg, int status)
-{
-    struct node *n = arg;
-
-    if (!n->closing) {
-        get_after_trigger_state(n)->rows_durable++;
-        begin_ready_firings(n);
-    }
-}
-
-void triggers_write_fan_in_row(struct node *n, struct str key, struct str value)
-{
-    struct err e = { .code = 0 };
-
-    if (triggers_write_row(n, TABLE_SCHEDULE, key, value, on_fan_in_row_stored, n, &e) == 0) {
-        get_after_trigger_state(n)->rows_written++;
-    } else if (base_may_warn(n)) {
-        log_warn("cannot store the round '%.*s': %s", STR_ARG(key), err_text(&e));
+        base_asked(
+            job_store_get_record(f->node->store, scope_of(f), f->what.run, on_ended_run_read, f));
     }
 }
 
 /* ---- processing entries ---- */
 
-static struct following *create_pending_start(struct node *n, const struct triggers_follower *what,
-                                              struct open_entry *entry)
+/* The first try comes from the loop, so the caller can complete the result. */
+static struct following *begin_pending_start(struct node *n, const struct triggers_follower *what,
+                                             struct open_entry *entry, enum run_outbox_role role)
 {
+    static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_firing,
+                                                      finish_firing, on_start_refused };
     struct following *f = scope_open(&n->scope, sizeof *f, NULL);
 
     f->node = n;
     f->what = *what;
     f->entry = entry;
+    f->role = role;
     list_init(&f->link);
     if (entry != NULL) {
         entry->users++;
     }
+    f->firing = (struct runs_firing){ .node = n, .job = f->what.job, .trigger = f->what.prior };
+    runs_firing_begin(&f->firing, &source);
     return f;
-}
-
-static void queue_follower_run(struct following *f)
-{
-    struct triggers_after *a = get_after_trigger_state(f->node);
-
-    f->rows = f->role == RUN_ROLE_ROUND ? a->rows_written : 0;
-    list_remove(&f->link);
-    list_push_back(&a->waiting, &f->link);
-}
-
-void triggers_start_round(struct triggers_fan_end *e)
-{
-    struct following *f = create_pending_start(e->node, &e->what, e->open);
-
-    memcpy(f->what.key, e->key, sizeof f->what.key);
-    f->role = RUN_ROLE_ROUND;
-    f->fan = e;
-    f->step.inputs = e->inputs;
-    queue_follower_run(f);
-    begin_ready_firings(e->node);
 }
 
 /* Passes an ended run to one `after` trigger: queues its job, or adds the end to a round. */
@@ -648,26 +667,24 @@ static void pass_ended_run_to_trigger(struct open_entry *x, const struct run *pr
     const enum run_outbox_role role = keeps_role
                                           ? (enum run_outbox_role)x->entry.role
                                           : triggers_choose_entry_role(n, step.origin, after);
-    if (role == RUN_ROLE_ROUND && !after->refuses_rounds) {
-        x->users++;
-        triggers_add_waiting_end(prior, &(struct triggers_fan_end){ .node = n,
-                                                                    .open = x,
-                                                                    .what = what,
-                                                                    .stored = x->entry,
-                                                                    .entry.is_unfit = !is_fit,
-                                                                    .is_reloaded = x->earlier });
-    }
-    if (role == RUN_ROLE_ROUND || !is_fit) {
+    if (role == RUN_ROLE_ROUND ? after->refuses_rounds : !is_fit) {
         return;
     }
-    struct following *f = create_pending_start(n, &what, x);
-    f->role = role;
-    if (role == RUN_ROLE_SINGLE || role == RUN_ROLE_JOIN) {
+    struct following *f = begin_pending_start(n, &what, x, role);
+    if (role == RUN_ROLE_ROUND) {
+        f->fan = scope_open(scope_of(f), sizeof *f->fan, NULL);
+        *f->fan = (struct triggers_fan_end){ .node = n,
+                                             .what = what,
+                                             .stored = x->entry,
+                                             .entry.is_unfit = !is_fit,
+                                             .is_reloaded = x->earlier };
+        triggers_init_fan_end(f->fan, after, prior);
+        list_push_back(&get_after_trigger_state(n)->ends, &f->link);
+    } else if (role != RUN_ROLE_ENDING) {
         f->step = step;
         f->step.after = after->place;
         f->step.inputs.retries = x->entry.user_retries;
     }
-    queue_follower_run(f);
 }
 
 /* Does the outbox have a RUN_OUTBOX_FOLLOWER entry of that attempt for trigger r, or for any
@@ -687,12 +704,9 @@ static bool has_follower_outbox_entry(const struct run *run, uint32_t attempt,
 
 static void process_outbox_entry(struct open_entry *x, const struct run *run)
 {
-    const struct trigger_group *g = triggers_find_group(x->node, TRIGGER_AFTER, false, run->job);
+    const struct list *followers = triggers_get_followers(x->node, run->job);
 
-    if (g == NULL) {
-        return;
-    }
-    LIST_EACH (l, &g->refs) {
+    LIST_EACH (l, followers) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const bool is_meant = x->entry.kind == RUN_OUTBOX_FOLLOWER
                                   ? x->entry.place == triggers_hash_follower(r)
@@ -771,7 +785,6 @@ void triggers_after_load_outbox(struct node *n, const struct run *run, bool earl
             load_outbox_entry(n, run, entry, earlier);
         }
     }
-    begin_ready_firings(n);
 }
 
 void triggers_after_restart_step(struct node *n, const struct run *step, answer_run_fn *fn,
@@ -789,13 +802,11 @@ void triggers_after_restart_step(struct node *n, const struct run *step, answer_
     memcpy(what.job, step->job, sizeof what.job);
     what.end = a != NULL && a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
     (void)snprintf(what.key, sizeof what.key, "after:again:%s", base_id_text(step->id, id));
-    struct following *f = create_pending_start(n, &what, NULL);
+    /* It is a join also after one job: the input comes from the newest steps. */
+    struct following *f = begin_pending_start(n, &what, NULL, RUN_ROLE_JOIN);
     f->retry = query_new(n, NULL, arg);
     f->retry->fn.run = fn;
-    f->role = RUN_ROLE_JOIN; /* also after one job: the input comes from the newest steps */
     f->step = place;
-    queue_follower_run(f);
-    begin_ready_firings(n);
 }
 
 /* ---- documents ---- */
@@ -808,10 +819,11 @@ static void on_job_changed(struct node *n, const struct trigger_entry *before,
         const struct trigger_after *a = &before->set->after[i];
         const struct trigger_after *b =
             now != NULL ? trigger_after_find_by_position(now->set, a->place) : NULL;
-        if (a->jobs_len > 1 && (b == NULL || !trigger_after_has_same_dependencies(a, b))) {
-            triggers_delete_rounds(n, before->name, a, "", INT64_MAX);
+        if (a->jobs_len > 1 && (b == NULL || trigger_after_hash_dependencies(a) !=
+                                                 trigger_after_hash_dependencies(b))) {
+            triggers_remove_rows(n, TABLE_SCHEDULE,
+                                 triggers_format_round_prefix(before->name, a, "").text, INT64_MAX);
             triggers_delete_old_rounds(n, before->name, a);
-            triggers_drop_waiting_ends(n, before->name, a->place);
         }
     }
 }
@@ -852,11 +864,10 @@ static int start_after_triggers(struct node *n, void *arg, struct err *e)
 {
     struct triggers_after *a = arg;
 
-    a->node = n;
     a->entries = scope_alloc(&n->scope, sizeof *a->entries, free_outbox_entry_map);
     map_init(a->entries, WAITING_MAX, sys_random_u64(), sys_random_u64());
-    triggers_init_waiting_ends(n);
-    list_init(&a->waiting);
+    table_keep_joined(n->table, TABLE_SCHEDULE, triggers_join_round_rows);
+    list_init(&a->ends);
     a->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     return 0;
 }
@@ -873,7 +884,6 @@ const struct trigger_kind triggers_kind_after = {
     .own_size = sizeof(struct triggers_after),
     .start = start_after_triggers,
     .loaded = on_documents_loaded,
-    .fitness = triggers_advance_waiting_ends,
     .changed = on_job_changed,
     .text = get_trigger_index_key,
     .list = triggers_describe_after_trigger,

@@ -34,10 +34,11 @@ struct source {
 /* The pool job that appends parts to the payload, until a part is not here. */
 struct copying {
     struct node_dirs dirs;
-    char spool[32];
+    char spool[32];   /* the payload's name in spool/ */
     char fetched[40]; /* the file in spool/ that has the current part; "": none */
     bool files;       /* this pass reads result files, not outputs */
     int fd;           /* of the payload; -1 before the first write */
+    bool is_given;    /* a submit owns the file */
     int rc;
     uint64_t bytes, bytes_max; /* bytes beyond the limit are only counted */
     struct trigger_input input;
@@ -52,13 +53,13 @@ struct copying {
 struct making {
     struct triggers_payload result; /* first, so that scope_of() works for it */
     struct node *node;
-    int spool_dir;
     bool wants_payload;
+    bool is_files;                /* of the result files, not the output */
+    struct run_payload said;      /* the payload's type and name, for the new run's record */
     enum trigger_input_form form; /* of the payload */
     struct batch_rules rules;
     struct runs_holders holders; /* of the part that is not here */
     struct err fetch_error;      /* of a member that may have that part */
-    bool is_given;               /* a submit owns the file */
     struct copying *job;
     void (*fn)(void *arg);
     void *arg;
@@ -101,7 +102,7 @@ static int open_run_output(const struct copying *job, const struct part *part)
 static int flush_payload_buffer(struct copying *job, size_t least)
 {
     struct buf *out = &job->input.out;
-    int rc = job->input.error.code;
+    int rc = job->input.error.code != 0 ? job->input.error.code : buf_error(out);
 
     if (rc != 0 || out->len < least || job->input.form == TRIGGER_INPUT_VALUES) {
         return rc;
@@ -244,9 +245,8 @@ static void evaluate_condition(void *p)
 
     write_source_runs_json(job, &records);
     job->rc = json_parse(outputs.p, outputs.n, &limits, &payload, &job->input.error);
-    if (job->rc == 0 && json_parse(records.data, records.len, &limits, &run, NULL) != 0) {
-        job->rc =
-            err_set(&job->input.error, -ENOMEM, "cannot read the records of the preceding runs");
+    if (job->rc == 0) {
+        job->rc = json_parse(records.data, records.len, &limits, &run, &job->input.error);
     }
     if (job->rc == 0) {
         const struct json *const values[] = { json_root(payload), json_root(run) };
@@ -271,6 +271,9 @@ static void free_copy_state(void *p)
     struct copying *job = p;
 
     remove_fetched_file(job);
+    if (!job->is_given) {
+        files_remove(job->dirs.spool, job->spool);
+    }
     fd_close(job->fd);
     trigger_input_release(&job->input);
     trigger_free_condition(job->when);
@@ -342,7 +345,6 @@ static void on_outputs_copied(void *arg)
     } else if (job->bytes > job->bytes_max) {
         report_payload_too_large(m, job->bytes);
     } else {
-        m->result.bytes = job->bytes;
         m->fn(m->arg);
     }
 }
@@ -372,12 +374,12 @@ static void fetch_output_from_peer(struct making *m)
     char target[128];
 
     if (peer != NULL) {
-        (void)snprintf(job->fetched, sizeof job->fetched, "%s-part", m->result.spool);
+        (void)snprintf(job->fetched, sizeof job->fetched, "%s-part", job->spool);
         (void)snprintf(target, sizeof target, "/v1/peer/%s/%s?attempt=%u&bytes=%" PRIu64,
                        job->files ? "files" : "stdout", base_id_text(part.run, id), part.attempt,
                        part.bytes);
-        (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, m->spool_dir, job->fetched,
-                               part.bytes, on_output_fetched, m);
+        (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, job->dirs.spool,
+                               job->fetched, part.bytes, on_output_fetched, m);
     } else if (m->holders.missing != 0) {
         m->result.awaited = m->fetch_error.code == 0 ? m->holders.awaited : 0;
         report_missing_input(m, -EAGAIN, part.run, "its result is on a node that is missing");
@@ -416,14 +418,13 @@ static void begin_building_payload(struct making *m)
 {
     struct copying *job = m->job;
 
-    job->files = m->result.is_files;
+    job->files = m->is_files;
     const uint64_t bytes = sum_output_bytes(job);
     if (m->form == TRIGGER_INPUT_TAR && job->sources_len == 1 &&
         !run_is_batch(&job->sources[0].record) && bytes != 0) {
         m->form = TRIGGER_INPUT_BYTES;
     }
     if (!m->wants_payload || (m->form == TRIGGER_INPUT_BYTES && bytes == 0)) {
-        m->result.spool[0] = '\0';
         m->fn(m->arg);
     } else if (m->form == TRIGGER_INPUT_BYTES && bytes > job->bytes_max) {
         report_payload_too_large(m, bytes);
@@ -437,8 +438,8 @@ static void on_condition_evaluated(void *arg)
     struct making *m = arg;
 
     if (m->job->rc != 0) {
-        (void)err_say(&m->result.error, m->job->rc == -ENOMEM ? -ENOMEM : -ENODATA,
-                      "\"when\" cannot read the output: %s", err_text(&m->job->input.error));
+        (void)err_say(&m->result.error, -ENODATA, "\"when\" cannot read the output: %s",
+                      err_text(&m->job->input.error));
         m->fn(m->arg);
     } else if (m->job->holds) {
         begin_building_payload(m);
@@ -532,7 +533,7 @@ static void on_document_read(void *arg, int status, const struct job *spec, bool
 
     if (status == 0 && spec != NULL && m->wants_payload && m->form == TRIGGER_INPUT_BYTES &&
         !run_is_batch(&s->record)) {
-        run_payload_read(str_of(spec->output_type), STR(""), &m->result.said);
+        run_payload_read(str_of(spec->output_type), STR(""), &m->said);
     }
     if (s->record.attempt == s->attempt) {
         list_source_outputs(m);
@@ -569,15 +570,6 @@ static void read_source_run(struct making *m)
 
 /* ---- functions for uv_after.c ---- */
 
-static void release_payload_builder(void *p)
-{
-    const struct making *m = p;
-
-    if (m->result.spool[0] != '\0' && !m->is_given) {
-        files_remove(m->spool_dir, m->result.spool);
-    }
-}
-
 static void choose_payload_format(struct making *m, const struct trigger_after *a)
 {
     if (a->each) {
@@ -587,45 +579,41 @@ static void choose_payload_format(struct making *m, const struct trigger_after *
         m->rules = a->batch != NULL ? *a->batch : m->rules;
     } else if (a->files) {
         m->form = TRIGGER_INPUT_TAR;
-        m->result.said = (struct run_payload){ "application/x-tar", "files.tar" };
+        m->said = (struct run_payload){ "application/x-tar", "files.tar" };
     } else if (a->json) {
         m->form = TRIGGER_INPUT_JSON;
-        run_payload_read(STR("application/json"), STR(""), &m->result.said);
+        run_payload_read(STR("application/json"), STR(""), &m->said);
     }
 }
 
 struct triggers_payload *triggers_payload_make(struct node *n, struct scope *scope,
-                                               const struct triggers_payload_args *args,
+                                               const struct trigger_after *a,
+                                               const struct triggers_follower *end,
+                                               const struct pipeline_view *join,
                                                void (*fn)(void *arg), void *arg)
 {
-    const struct trigger_after *a = args->after;
-    struct making *m = scope_open(scope, sizeof *m, release_payload_builder);
+    struct making *m = scope_open(scope, sizeof *m, NULL);
     struct copying *job = scope_alloc(
         scope_of(m), sizeof *job + a->jobs_len * sizeof(struct source), free_copy_state);
 
     *m = (struct making){ .node = n,
-                          .spool_dir = n->dirs.spool,
                           .wants_payload = a->payload,
-                          .result.is_files = a->files,
+                          .is_files = a->files,
                           .job = job,
                           .fn = fn,
                           .arg = arg };
     choose_payload_format(m, a);
-    (void)snprintf(m->result.spool, sizeof m->result.spool, "after-%" PRIu64, args->number);
-    memcpy(job->spool, m->result.spool, sizeof job->spool);
+    (void)snprintf(job->spool, sizeof job->spool, "after-%" PRIx64, sys_random_u64());
     job->dirs = n->dirs;
     job->fd = -1;
     job->bytes_max = n->settings.http.max_body_bytes;
     job->when = a->when != NULL ? trigger_after_copy_condition(a) : NULL;
     for (; job->sources_len < a->jobs_len; job->sources_len++) {
-        const struct triggers_source *from = &args->sources[job->sources_len];
         struct source *s = &job->sources[job->sources_len];
-        if (from->record != NULL) {
-            s->record = *from->record;
-            s->has_record = true;
-        }
-        s->record.id = from->run;
-        s->attempt = from->attempt;
+        s->record = join != NULL ? pipeline_find_newest_step(join, a->jobs[job->sources_len])->run
+                                 : (struct run){ .id = end->run, .attempt = end->attempt };
+        s->has_record = join != NULL;
+        s->attempt = s->record.attempt;
     }
     read_source_run(m);
     return &m->result;
@@ -645,16 +633,16 @@ void triggers_attach_payload_to_submit(struct triggers_payload *payload,
         submit->cause.input_error = str_of(err_text(&payload->error));
         return;
     }
-    m->is_given = true;
-    submit->spool_name = str_of(payload->spool);
-    submit->payload_bytes = payload->bytes;
-    submit->cause.payload = payload->said;
+    m->job->is_given = true;
+    submit->spool_name = str_of(m->job->bytes != 0 ? m->job->spool : "");
+    submit->payload_bytes = m->job->bytes;
+    submit->cause.payload = m->said;
     if (trigger_input_makes_batch(m->form)) {
         submit->is_batch = true;
         submit->batch_len = (uint32_t)m->job->input.items;
         submit->batch_concurrency = m->rules.concurrency;
     } else if (m->form == TRIGGER_INPUT_BYTES) {
-        submit->is_files = payload->is_files;
-        submit->is_output = !payload->is_files;
+        submit->is_files = m->is_files;
+        submit->is_output = !m->is_files;
     }
 }

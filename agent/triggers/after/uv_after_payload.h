@@ -7,15 +7,10 @@
 #ifndef AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
 #define AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
 
-#include "agent/runs/uv_runs.h"
-#include "agent/triggers/triggers.h"
+#include "agent/triggers/pipelines/pipeline.h"
+#include "agent/triggers/uv_triggers_internal.h"
 
 struct triggers_payload {
-    /* The file's name in spool/; "": no file. */
-    char spool[32];
-    uint64_t bytes;
-    bool is_files;           /* the result files, not the output */
-    struct run_payload said; /* the payload's type and name, for the new run's record */
     /* The code is 0, -ENODATA (the payload can never be made), -EAGAIN (a part may still come), or
      * an error of the store, the disk or a peer. */
     struct err error;
@@ -23,22 +18,13 @@ struct triggers_payload {
     bool is_skipped;  /* the trigger's condition is false, so no run is to start */
 };
 
-/* An ended attempt of a preceding run. */
-struct triggers_source {
-    struct ulid run;
-    uint32_t attempt;
-    const struct run *record; /* the winning record, of whichever owner; NULL: this node's run */
-};
-/* Valid only during the call. */
-struct triggers_payload_args {
-    const struct trigger_after *after;
-    struct triggers_source sources[TRIGGER_AFTER_JOBS_MAX]; /* in the order of after->jobs */
-    uint64_t number; /* unique in this process; names the file */
-};
-/* Begins to make a payload, and calls fn when the result is filled in. The result has its own
- * scope, a child of `scope`, whose end removes the file. */
+/* Begins to make the payload from the run of `end`, or if `join` is not NULL from that view's
+ * newest steps. Calls fn when the result is filled in. The result has its own scope, a child of
+ * `scope`, whose end removes the file. */
 struct triggers_payload *triggers_payload_make(struct node *n, struct scope *scope,
-                                               const struct triggers_payload_args *args,
+                                               const struct trigger_after *a,
+                                               const struct triggers_follower *end,
+                                               const struct pipeline_view *join,
                                                void (*fn)(void *arg), void *arg);
 /* Does the trigger read anything of the preceding runs? */
 bool triggers_payload_is_needed(const struct trigger_after *after);

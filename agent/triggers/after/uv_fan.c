@@ -7,57 +7,51 @@
 
 #include <stdio.h>
 
-enum { KEY_CAP = TABLE_KEY_MAX + 1, HASH_BITS = 20, KEYS_BYTES = 1024 * 1024 };
+enum { SECOND_US = 1000000 };
 
-static uint32_t hash_dependencies(const struct trigger_after *a)
+struct triggers_round_key triggers_format_round_prefix(const char *job,
+                                                       const struct trigger_after *a,
+                                                       const char *kind)
 {
-    uint64_t hash = map_hash(a->on, 0, &a->common.created_us, sizeof a->common.created_us);
+    struct triggers_round_key key;
 
-    for (size_t row = 0; row < a->jobs_len; row++) {
-        const char *job = trigger_after_get_job(a, row);
-        hash = map_hash(hash, 0, job, strlen(job));
-    }
-    return (uint32_t)(hash >> (64 - HASH_BITS));
+    (void)snprintf(key.text, sizeof key.text, "%s/after:%u:%05x:%s", job, a->place,
+                   trigger_after_hash_dependencies(a), kind);
+    return key;
 }
 
-static size_t format_key_prefix(char dst[KEY_CAP], const char *job, const struct trigger_after *a,
-                                const char *kind)
+struct triggers_round_key triggers_format_round_key(const char *job, const struct trigger_after *a,
+                                                    const char *kind, uint64_t index)
 {
-    (void)snprintf(dst, KEY_CAP, "%s/after:%u:%05x:%s", job, a->place, hash_dependencies(a), kind);
-    return strlen(dst);
+    struct triggers_round_key key = triggers_format_round_prefix(job, a, kind);
+    const size_t len = strlen(key.text);
+
+    (void)snprintf(key.text + len, sizeof key.text - len, ":%llu", (unsigned long long)index);
+    return key;
 }
 
-static struct str format_row_key(char dst[KEY_CAP], const char *job, const struct trigger_after *a,
-                                 const char *kind, uint64_t index)
+struct trigger_round triggers_read_round(const struct node *n, struct triggers_round_key key)
 {
-    const size_t len = format_key_prefix(dst, job, a, kind);
+    struct table_row_view row = { .value = STR("") };
 
-    (void)snprintf(dst + len, KEY_CAP - len, ":%llu", (unsigned long long)index);
-    return str_of(dst);
-}
-
-struct trigger_round triggers_read_round(const struct node *n, const char *job,
-                                         const struct trigger_after *a, const char *kind,
-                                         uint64_t index)
-{
-    struct table_row_view row;
-    char key[KEY_CAP];
-
-    if (!table_get(table_core(n->table), TABLE_SCHEDULE, STR(""),
-                   format_row_key(key, job, a, kind, index), &row)) {
-        return (struct trigger_round){ .number = 0 };
-    }
+    (void)table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), str_of(key.text), &row);
     return trigger_round_decode(row.value);
 }
 
-void triggers_write_round(struct node *n, const char *job, const struct trigger_after *a,
-                          const char *kind, uint64_t index, const struct trigger_round *r)
+void triggers_write_fan_in_row(struct triggers_fan_end *e, struct str key, struct str value)
+{
+    if (triggers_write_row(e->node, TABLE_SCHEDULE, key, value, NULL, NULL, &e->write_error) == 0) {
+        (void)table_confirm(e->node->table, NULL, NULL);
+    }
+}
+
+void triggers_write_round(struct triggers_fan_end *e, struct triggers_round_key key,
+                          const struct trigger_round *r)
 {
     AUTO_BUF struct buf value = BUF_INIT(TRIGGER_ROUND_BYTES_MAX);
-    char key[KEY_CAP];
 
     trigger_round_encode(r, &value);
-    triggers_write_fan_in_row(n, format_row_key(key, job, a, kind, index), buf_str(&value));
+    triggers_write_fan_in_row(e, str_of(key.text), buf_str(&value));
 }
 
 bool triggers_join_round_rows(const struct table_row_view *row, const struct table_row_view *old,
@@ -80,31 +74,12 @@ bool triggers_join_round_rows(const struct table_row_view *row, const struct tab
     return has_grown;
 }
 
-void triggers_delete_rounds(struct node *n, const char *job, const struct trigger_after *a,
-                            const char *kind, int64_t before_ms)
-{
-    AUTO_BUF struct buf keys = BUF_INIT(KEYS_BYTES);
-    struct table_walk walk = { .type = TABLE_SCHEDULE };
-    struct table_row_view row;
-    char prefix[KEY_CAP];
-    struct str key;
-
-    (void)format_key_prefix(prefix, job, a, kind);
-    while (table_next(table_core(n->table), &walk, &row)) {
-        if (str_starts(row.key, prefix) && row.written_ms < before_ms) {
-            (void)buf_addf(&keys, "%.*s\n", STR_ARG(row.key));
-        }
-    }
-    for (struct str rest = buf_str(&keys); str_split(&rest, '\n', &key);) {
-        (void)table_remove(n->table, TABLE_SCHEDULE, key, NULL, NULL, NULL);
-    }
-}
-
 static void read_all_rounds(const struct node *n, const char *job, const struct trigger_after *a,
                             bool are_planned, struct trigger_round ret[TRIGGER_ROUND_ROWS])
 {
     for (size_t i = 0; i < TRIGGER_ROUND_ROWS; i++) {
-        ret[i] = triggers_read_round(n, job, a, are_planned ? "time" : "count", i);
+        ret[i] = triggers_read_round(
+            n, triggers_format_round_key(job, a, are_planned ? "time" : "count", i));
     }
     if (!are_planned) {
         triggers_add_old_ends(n, job, a, &ret[1]);
@@ -114,7 +89,8 @@ static void read_all_rounds(const struct node *n, const char *job, const struct 
 uint32_t triggers_list_ended_jobs(const struct node *n, const char *job,
                                   const struct trigger_after *a)
 {
-    const struct trigger_round frequent = triggers_read_round(n, job, a, "latest", 0);
+    const struct trigger_round frequent =
+        triggers_read_round(n, triggers_format_round_key(job, a, "latest", 0));
     const bool is_planned = triggers_has_planned_rounds(n, a);
     const uint32_t given = is_planned ? trigger_round_list_fit_jobs(&frequent) : 0;
     struct trigger_round rounds[TRIGGER_ROUND_ROWS];
@@ -128,7 +104,7 @@ uint32_t triggers_list_ended_jobs(const struct node *n, const char *job,
 static enum trigger_round_step advance_counted_round(struct triggers_fan_end *e,
                                                      const struct trigger_after *a)
 {
-    const uint64_t hash = hash_dependencies(a);
+    const uint64_t hash = e->dependencies;
     const uint32_t jobs = trigger_after_list_rows(a);
     struct trigger_round rounds[TRIGGER_ROUND_ROWS];
     bool has_changed;
@@ -151,8 +127,9 @@ static enum trigger_round_step advance_counted_round(struct triggers_fan_end *e,
         trigger_round_count_end(rounds, jobs, &e->entry, &has_changed);
     const uint64_t number = e->entry.number;
     const struct trigger_round *r = &rounds[number % TRIGGER_ROUND_ROWS];
+    e->row = triggers_format_round_key(e->what.job, a, "count", number % TRIGGER_ROUND_ROWS);
     if (has_changed) {
-        triggers_write_round(e->node, e->what.job, a, "count", number % TRIGGER_ROUND_ROWS, r);
+        triggers_write_round(e, e->row, r);
     }
     if (step != TRIGGER_ROUND_SKIP) {
         e->stored.round = hash << 32 | (uint32_t)number;
@@ -163,14 +140,12 @@ static enum trigger_round_step advance_counted_round(struct triggers_fan_end *e,
     return step;
 }
 
-enum trigger_round_step triggers_advance_round(struct triggers_fan_end *e,
-                                               const struct trigger_after *a)
+static enum trigger_round_step choose_step(struct triggers_fan_end *e,
+                                           const struct trigger_after *a)
 {
+    const bool is_planned = triggers_has_planned_rounds(e->node, a);
     enum trigger_round_step step;
 
-    e->error[0] = '\0';
-    e->entry.job = (uint8_t)trigger_after_find_row(a, e->what.prior);
-    const bool is_planned = triggers_has_planned_rounds(e->node, a);
     if (e->entry.is_unfit && !is_planned) {
         return TRIGGER_ROUND_CLOSE;
     }
@@ -189,6 +164,18 @@ enum trigger_round_step triggers_advance_round(struct triggers_fan_end *e,
     return triggers_advance_planned_round(e, a);
 }
 
+enum trigger_round_step triggers_advance_round(struct triggers_fan_end *e,
+                                               const struct trigger_after *a)
+{
+    if (a == NULL || trigger_after_hash_dependencies(a) != e->dependencies) {
+        return TRIGGER_ROUND_CLOSE;
+    }
+    e->error[0] = '\0';
+    e->write_error = (struct err){ .code = 0 };
+    const enum trigger_round_step step = choose_step(e, a);
+    return e->write_error.code == 0 ? step : TRIGGER_ROUND_WAIT;
+}
+
 enum trigger_round_step triggers_settle_round(struct triggers_fan_end *e,
                                               const struct trigger_after *a, const struct run *run)
 {
@@ -197,9 +184,36 @@ enum trigger_round_step triggers_settle_round(struct triggers_fan_end *e,
         const bool is_mended = triggers_advance_round(e, a) == TRIGGER_ROUND_START;
         return is_mended ? TRIGGER_ROUND_WAIT : TRIGGER_ROUND_CLOSE;
     }
-    if (!e->is_counted) {
-        return TRIGGER_ROUND_CLOSE;
-    }
     AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
-    return trigger_round_settle(&e->entry, &cause.step.inputs);
+    struct trigger_round r = triggers_read_round(e->node, e->row);
+    if (r.number == e->entry.number && trigger_round_mark_used(&r, &cause.step.inputs)) {
+        triggers_write_round(e, e->row, &r);
+    }
+    return e->is_counted ? trigger_round_settle(&e->entry, &cause.step.inputs)
+                         : TRIGGER_ROUND_CLOSE;
+}
+
+/* `agent retry --new` keeps the planned time of the run that it repeats. */
+static bool is_repeat(const struct run *run)
+{
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
+
+    return run->trigger == RUN_TRIGGER_API && cause.state.n != 0 && str_eqs(cause.job, run->job);
+}
+
+void triggers_init_fan_end(struct triggers_fan_end *e, const struct trigger_after *a,
+                           const struct run *run)
+{
+    char schedule[RUN_JOB_CAP];
+
+    e->entry.run = run->id;
+    e->entry.job = (uint8_t)trigger_after_find_row(a, run->job);
+    e->dependencies = trigger_after_hash_dependencies(a);
+    /* A schedule that is fired by hand without a time plans its run for the present microsecond. */
+    if (run->scheduled_us % SECOND_US == 0 &&
+        (run->trigger == RUN_TRIGGER_SCHEDULE || is_repeat(run))) {
+        e->planned_us = run->scheduled_us;
+        e->is_backfill =
+            !triggers_is_firing_of_schedule(run, str_of(run_read_trigger_id(run, schedule)));
+    }
 }

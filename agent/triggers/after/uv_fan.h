@@ -6,15 +6,21 @@
 #include "agent/triggers/schedules/pairing.h"
 #include "agent/triggers/uv_triggers_internal.h"
 
+/* The key of a row, or the beginning of the keys of several rows. */
+struct triggers_round_key {
+    char text[TABLE_KEY_MAX + 1];
+};
+
 /* An end on its way through a fan-in. It has its own scope. */
 struct triggers_fan_end {
     struct node *node;
-    struct list link;               /* in a list of uv_waiting.c, unless it is starting its round */
-    struct open_entry *open;        /* its outbox entry, of which it holds a reference */
     struct triggers_follower what;  /* its key is that of the end, not of the round */
-    struct run_outbox_entry stored; /* that entry, with the `round` that it is to get */
+    struct run_outbox_entry stored; /* its outbox entry, with the `round` that it is to get */
     struct trigger_round_entry entry;
-    int64_t planned_us; /* of the run; 0: no schedule has planned it */
+    struct triggers_round_key row; /* of its round */
+    uint32_t dependencies;         /* trigger_after_hash_dependencies() when the run ended */
+    struct err write_error;        /* of the last look at the round */
+    int64_t planned_us;            /* of the run; 0: no schedule has planned it */
     bool is_backfill;
     bool is_reloaded; /* an earlier process or another node may have done part of the work */
 
@@ -22,7 +28,7 @@ struct triggers_fan_end {
     char key[TRIGGERS_KEY_CAP];
     char error[RUN_DETAIL_CAP]; /* "": it has its input */
     struct run_inputs inputs;
-    bool is_due;     /* the last step has asked for that run */
+    bool is_due;     /* that run is being submitted */
     bool is_counted; /* the round is a counted one */
 
     /* uv_planned_rounds.c */
@@ -30,30 +36,39 @@ struct triggers_fan_end {
     uint64_t revisions; /* a hash of the documents that `pairing` is from */
     uint32_t absent;    /* jobs whose time has passed without a run */
     uint64_t ask_ms;    /* no search for other jobs' runs before this */
+    struct ulid unfinished[TRIGGER_AFTER_JOBS_MAX]; /* what those searches have found */
     bool is_added;
 };
 
 /* -- uv_fan.c -- */
 
+/* Sets what *e takes from the run. The caller has set node, what, stored, entry.is_unfit and
+ * is_reloaded. */
+void triggers_init_fan_end(struct triggers_fan_end *e, const struct trigger_after *a,
+                           const struct run *run);
 /* Adds the end to its round if necessary, and says what comes next. Call it again after
- * TRIGGER_ROUND_WAIT. */
+ * TRIGGER_ROUND_WAIT, which is also the result if a row cannot be written. `a` may be NULL. */
 enum trigger_round_step triggers_advance_round(struct triggers_fan_end *e,
                                                const struct trigger_after *a);
-/* The run with e->key exists. Returns what comes next, which may be another start. */
+/* The run with e->key exists. Returns what comes next, which is not a start. */
 enum trigger_round_step triggers_settle_round(struct triggers_fan_end *e,
                                               const struct trigger_after *a, const struct run *run);
 /* Returns the jobs that have ended in the current round, by trigger_after_find_row(). */
 uint32_t triggers_list_ended_jobs(const struct node *n, const char *job,
                                   const struct trigger_after *a);
-/* Removes the fan-in's rows whose names begin with `kind`, if they are older than before_ms. */
-void triggers_delete_rounds(struct node *n, const char *job, const struct trigger_after *a,
-                            const char *kind, int64_t before_ms);
 table_join_fn triggers_join_round_rows;
-struct trigger_round triggers_read_round(const struct node *n, const char *job,
-                                         const struct trigger_after *a, const char *kind,
-                                         uint64_t index);
-void triggers_write_round(struct node *n, const char *job, const struct trigger_after *a,
-                          const char *kind, uint64_t index, const struct trigger_round *r);
+
+/* `kind` may be "", for all rows of the fan-in. */
+struct triggers_round_key triggers_format_round_prefix(const char *job,
+                                                       const struct trigger_after *a,
+                                                       const char *kind);
+struct triggers_round_key triggers_format_round_key(const char *job, const struct trigger_after *a,
+                                                    const char *kind, uint64_t index);
+struct trigger_round triggers_read_round(const struct node *n, struct triggers_round_key key);
+/* These set e->write_error if they fail. */
+void triggers_write_round(struct triggers_fan_end *e, struct triggers_round_key key,
+                          const struct trigger_round *r);
+void triggers_write_fan_in_row(struct triggers_fan_end *e, struct str key, struct str value);
 
 /* -- uv_planned_rounds.c -- */
 
@@ -71,28 +86,5 @@ bool triggers_advance_old_round(struct triggers_fan_end *e, const struct trigger
 void triggers_add_old_ends(const struct node *n, const char *job, const struct trigger_after *a,
                            struct trigger_round *r);
 void triggers_delete_old_rounds(struct node *n, const char *job, const struct trigger_after *a);
-
-/* -- uv_waiting.c -- */
-
-void triggers_init_waiting_ends(struct node *n);
-/* Takes an end through its fan-in. The caller has set node, open, what, stored, entry.is_unfit and
- * is_reloaded of *end, which is copied. */
-void triggers_add_waiting_end(const struct run *run, const struct triggers_fan_end *end);
-void triggers_advance_waiting_ends(struct node *n);
-void triggers_drop_waiting_ends(struct node *n, const char *job, size_t place);
-/* Ends what triggers_start_round() has begun. run is NULL if this end will never start the job. */
-void triggers_finish_round(struct triggers_fan_end *e, const struct run *run);
-
-/* -- uv_after.c -- */
-
-void triggers_start_round(struct triggers_fan_end *e);
-/* Stores which round an end has joined. The run's next owner needs that if later rounds have taken
- * the round's row. */
-void triggers_record_round_number(struct open_entry *x, uint64_t round);
-/* Releases the entry once the members have confirmed this node's rows. */
-void triggers_close_round_entry(struct open_entry *x);
-/* Writes a row of a fan-in. The rounds that are queued from now on start only when the live members
- * have confirmed the row, so that no later end finds such a round open. */
-void triggers_write_fan_in_row(struct node *n, struct str key, struct str value);
 
 #endif

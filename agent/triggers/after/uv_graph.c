@@ -114,7 +114,7 @@ void triggers_report_unknown_jobs(struct node *n, const struct problem_sink *sin
 
 /* ---- the jobs of a pipeline ---- */
 
-static const struct list *get_followers(const struct node *n, const char *job)
+const struct list *triggers_get_followers(const struct node *n, const char *job)
 {
     static struct list none = { &none, &none };
     const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, job);
@@ -180,7 +180,7 @@ bool triggers_was_visited_in_traversal(const struct node *n, const char *origin,
 static void add_reachable_followers(struct node *n, const char *origin, const char *job,
                                     struct list *reached)
 {
-    const struct list *followers = get_followers(n, job);
+    const struct list *followers = triggers_get_followers(n, job);
 
     LIST_EACH (l, followers) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
@@ -245,7 +245,7 @@ uint32_t triggers_hash_follower(const struct trigger_ref *r)
 const struct trigger_after *triggers_find_follower(const struct node *n, const char *prior,
                                                    uint32_t follower)
 {
-    const struct list *followers = get_followers(n, prior);
+    const struct list *followers = triggers_get_followers(n, prior);
 
     LIST_EACH (l, followers) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
@@ -258,7 +258,7 @@ const struct trigger_after *triggers_find_follower(const struct node *n, const c
 
 bool triggers_has_pipeline_follower(const struct node *n, const char *job)
 {
-    const struct list *followers = get_followers(n, job);
+    const struct list *followers = triggers_get_followers(n, job);
 
     LIST_EACH (l, followers) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
@@ -271,12 +271,9 @@ bool triggers_has_pipeline_follower(const struct node *n, const char *job)
 
 bool triggers_has_follower_reading_output(const struct node *n, const char *job, bool files)
 {
-    const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, job);
+    const struct list *followers = triggers_get_followers(n, job);
 
-    if (g == NULL) {
-        return false;
-    }
-    LIST_EACH (l, &g->refs) {
+    LIST_EACH (l, followers) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_after *after = &r->entry->set->after[r->i];
         if ((after->payload && after->files == files) || (after->when != NULL && !files)) {

@@ -25,6 +25,8 @@ bool triggers_is_pipeline_join(struct node *n, const char *origin, const struct 
 const char *triggers_find_missing_job(const struct node *n, const char *job,
                                       const struct pipeline_view *v);
 
+/* Returns the triggers that wait for the job, as struct trigger_ref. */
+const struct list *triggers_get_followers(const struct node *n, const char *job);
 /* Returns the `place` that outbox entries have for this trigger. */
 uint32_t triggers_hash_follower(const struct trigger_ref *r);
 /* Returns the trigger after `prior` that has this hash, or NULL. */

@@ -56,7 +56,8 @@ void triggers_add_old_ends(const struct node *n, const char *job, const struct t
     for (size_t row = 0; row < a->jobs_len; row++) {
         if (ulid_parse(str_slice(read_row(n, job, a, row), 1, ULID_TEXT_LEN), &run) == 0 &&
             find_finished_round(n, job, a, run).n == 0) {
-            (void)trigger_round_add(r, 1, row, (struct trigger_round_end){ run, 1 });
+            (void)trigger_round_add(r, 1, row,
+                                    (struct trigger_round_end){ run, TRIGGER_ROUND_FIT });
         }
     }
 }
@@ -92,8 +93,8 @@ static void finish_round(struct triggers_fan_end *e, const struct trigger_after 
     while (strlen(past) > PAST_MAX) {
         *strrchr(past, ';') = '\0';
     }
-    triggers_write_fan_in_row(e->node, format_row_key(key, job, a, PAST), str_of(past));
-    triggers_write_fan_in_row(e->node, format_row_key(key, job, a, LAST), buf_str(&last));
+    triggers_write_fan_in_row(e, format_row_key(key, job, a, PAST), str_of(past));
+    triggers_write_fan_in_row(e, format_row_key(key, job, a, LAST), buf_str(&last));
     make_key(e, buf_str(&last));
 }
 
@@ -113,9 +114,9 @@ static enum trigger_round_step count_end(struct triggers_fan_end *e, const struc
                    e->node->settings.node.name);
     for (size_t row = 0; row < a->jobs_len; row++) {
         if (strcmp(trigger_after_get_job(a, row), e->what.prior) == 0 &&
-            trigger_round_add(&r, 1, row, (struct trigger_round_end){ e->entry.run, 1 })) {
-            triggers_write_fan_in_row(e->node, format_row_key(key, e->what.job, a, row),
-                                      str_of(value));
+            trigger_round_add(&r, 1, row,
+                              (struct trigger_round_end){ e->entry.run, TRIGGER_ROUND_FIT })) {
+            triggers_write_fan_in_row(e, format_row_key(key, e->what.job, a, row), str_of(value));
         }
     }
     if (trigger_round_list_fit_jobs(&r) != (1U << a->jobs_len) - 1) {

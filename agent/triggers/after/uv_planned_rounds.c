@@ -8,8 +8,10 @@
  */
 #include <stdio.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/runs/accepting/uv_firing.h"
 #include "agent/triggers/after/uv_fan.h"
+#include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/plan.h"
 #include "common/sys/sys.h"
 
@@ -64,21 +66,20 @@ static void update_pairing(struct triggers_fan_end *e, const struct trigger_afte
 }
 
 /* Reads the entry's round, and adds the entry's end unless its job has a fit end there already. */
-static struct trigger_round update_round(const struct triggers_fan_end *e,
-                                         const struct trigger_after *a,
+static struct trigger_round update_round(struct triggers_fan_end *e, const struct trigger_after *a,
                                          const struct trigger_round_entry *entry, bool may_replace)
 {
     const char *job = e->what.job;
-    const char *kind = "time";
-    uint64_t index = entry->number % TRIGGER_ROUND_ROWS;
-    struct trigger_round r = triggers_read_round(e->node, job, a, kind, index);
 
+    e->row = triggers_format_round_key(job, a, "time", entry->number % TRIGGER_ROUND_ROWS);
+    struct trigger_round r = triggers_read_round(e->node, e->row);
     if (r.number > entry->number) {
-        kind = "past";
-        index = entry->number;
-        r = triggers_read_round(e->node, job, a, kind, index);
+        e->row = triggers_format_round_key(job, a, "past", entry->number);
+        r = triggers_read_round(e->node, e->row);
         if (r.number == 0) {
-            triggers_delete_rounds(e->node, job, a, kind, sys_wall_us() / 1000 - PAST_KEPT_MS);
+            triggers_remove_rows(e->node, TABLE_SCHEDULE,
+                                 triggers_format_round_prefix(job, a, "past").text,
+                                 sys_wall_us() / 1000 - PAST_KEPT_MS);
         }
     }
     if (r.number != entry->number) {
@@ -86,7 +87,7 @@ static struct trigger_round update_round(const struct triggers_fan_end *e,
     }
     if ((may_replace || r.ends[entry->job][0].rank == 0) &&
         trigger_round_add_planned_end(&r, entry)) {
-        triggers_write_round(e->node, job, a, kind, index, &r);
+        triggers_write_round(e, e->row, &r);
     }
     return r;
 }
@@ -97,31 +98,67 @@ struct search {
     struct triggers_fan_end *end;
     uint64_t revisions;
     uint8_t job;
+    struct ulid candidate; /* may be the run, if its key has expired */
 };
+
+static bool is_node_missing(const struct node *n)
+{
+    struct roster_absent absent;
+
+    for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
+        if (absent.counts) {
+            return true;
+        }
+    }
+    return false;
+}
 
 /* A run that has ended may have no outbox entry for the fan-in: it may be older than the trigger.
  */
-static void on_run_found(void *arg, enum answer_code code, const struct run *run)
+static void record_search_result(const struct search *s, const struct run *run)
 {
-    const struct search s = *(struct search *)arg;
-    struct triggers_fan_end *e = s.end;
+    struct triggers_fan_end *e = s->end;
     const struct trigger_after *a =
         trigger_after_find_by_position(triggers_find(e->node, str_of(e->what.job)), e->what.place);
 
-    if (code == ANSWER_OK && a != NULL && s.revisions == e->revisions) {
-        if (run == NULL || run->scheduled_us != e->pairing.times[s.job].at_us) {
-            e->absent |= 1U << s.job;
-        } else if (run_is_ended(run)) {
-            const struct run_outbox_entry end = run_outbox_entry_of(run, RUN_OUTBOX_FOLLOWER, 0);
-            const bool is_fit = trigger_after_matches_outcome(
-                a, run->job, trigger_after_classify_run_end(run, &end));
-            const struct trigger_round_entry entry = {
-                .run = run->id, .number = e->entry.number, .job = s.job, .is_unfit = !is_fit
-            };
-            (void)update_round(e, a, &entry, false);
-        }
+    if (a == NULL || s->revisions != e->revisions) {
+        return;
+    }
+    if (run == NULL || run->scheduled_us != e->pairing.times[s->job].at_us) {
+        e->absent |= is_node_missing(e->node) ? 0 : 1U << s->job;
+    } else if (run_is_ended(run)) {
+        const struct trigger_round_entry entry = { .run = run->id,
+                                                   .number = e->entry.number,
+                                                   .job = s->job,
+                                                   .is_unfit =
+                                                       !pipeline_run_end_matches_trigger(a, run) };
+        (void)update_round(e, a, &entry, false);
+    } else {
+        e->unfinished[s->job] = run->id;
+    }
+}
+
+static void on_candidate_read(void *arg, const struct pipeline_view *v)
+{
+    if (v->root != NULL || v->is_exhaustive) {
+        record_search_result(arg, v->root);
     }
     (void)scope_end(scope_of(arg));
+}
+
+static void on_key_checked(void *arg, enum answer_code code, const struct run *run)
+{
+    struct search *s = arg;
+
+    if (code == ANSWER_OK && run == NULL && !ulid_is_zero(s->candidate)) {
+        pipelines_read_steps_and_state(s->end->node, scope_of(s), s->candidate, on_candidate_read,
+                                       s);
+        return;
+    }
+    if (code == ANSWER_OK) {
+        record_search_result(s, run);
+    }
+    (void)scope_end(scope_of(s));
 }
 
 /* A paused or skipped time leaves no trace, except that its idempotency key names no run. Returns
@@ -148,10 +185,14 @@ static bool search_lacking_runs(struct triggers_fan_end *e, const struct trigger
         }
         if (triggers_is_schedule_past(e->node, x->name, s, time.at_us)) {
             struct search *search = scope_open(scope_of(e), sizeof *search, NULL);
-            *search = (struct search){ e, e->revisions, (uint8_t)row };
+            *search = (struct search){ e, e->revisions, (uint8_t)row, e->unfinished[row] };
+            if (ulid_is_zero(search->candidate)) {
+                search->candidate =
+                    triggers_get_last_run(e->node, x->name, RUN_TRIGGER_SCHEDULE, &s->common);
+            }
             e->ask_ms = now_ms + ASK_MS;
             (void)trigger_format_firing_key(str_of(x->name), str_of(s->common.id), time.at_us, key);
-            runs_find_by_idempotency_key(e->node, scope_of(search), str_of(key), on_run_found,
+            runs_find_by_idempotency_key(e->node, scope_of(search), str_of(key), on_key_checked,
                                          search);
         }
     }
@@ -164,7 +205,8 @@ static enum trigger_round_step describe_start(struct triggers_fan_end *e,
                                               const struct trigger_after *a,
                                               const struct trigger_round *r)
 {
-    const struct trigger_round latest = triggers_read_round(e->node, e->what.job, a, "latest", 0);
+    const struct trigger_round latest =
+        triggers_read_round(e->node, triggers_format_round_key(e->what.job, a, "latest", 0));
     const uint32_t frequent = trigger_after_list_rows(a) & ~e->pairing.paired;
 
     e->inputs = trigger_round_list_inputs(r, e->pairing.paired, &e->entry);
@@ -204,14 +246,15 @@ static void describe_failure(struct triggers_fan_end *e, const struct trigger_af
     }
 }
 
-static void record_frequent_end(const struct triggers_fan_end *e, const struct trigger_after *a)
+static void record_frequent_end(struct triggers_fan_end *e, const struct trigger_after *a)
 {
-    struct trigger_round latest = triggers_read_round(e->node, e->what.job, a, "latest", 0);
+    const struct triggers_round_key row = triggers_format_round_key(e->what.job, a, "latest", 0);
+    struct trigger_round latest = triggers_read_round(e->node, row);
     const int64_t at_us = e->planned_us != 0 ? e->planned_us : e->stored.ended_us;
     const struct trigger_round_end end = { e->entry.run, (uint64_t)(at_us / SECOND_US) };
 
     if (!e->entry.is_unfit && trigger_round_add(&latest, 1, e->entry.job, end)) {
-        triggers_write_round(e->node, e->what.job, a, "latest", 0, &latest);
+        triggers_write_round(e, row, &latest);
     }
 }
 
@@ -234,9 +277,10 @@ enum trigger_round_step triggers_advance_planned_round(struct triggers_fan_end *
     const struct trigger_round r = update_round(e, a, &e->entry, is_repeat && !e->is_added);
     const uint32_t lacking = e->pairing.paired & ~trigger_round_list_fit_jobs(&r);
     const enum trigger_round_step step = trigger_round_judge(&r, e->pairing.paired, e->absent);
-    e->is_added = true;
-    if (e->entry.is_unfit && (lacking >> e->entry.job & 1) == 0) {
-        return TRIGGER_ROUND_CLOSE; /* another run for this time has succeeded */
+    e->is_added = e->write_error.code == 0;
+    if (step == TRIGGER_ROUND_CLOSE || (e->entry.is_unfit && (lacking >> e->entry.job & 1) == 0)) {
+        return TRIGGER_ROUND_CLOSE; /* the round has run, or another run for this time has succeeded
+                                     */
     }
     if (step == TRIGGER_ROUND_START) {
         return describe_start(e, a, &r);

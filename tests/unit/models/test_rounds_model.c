@@ -5,7 +5,8 @@
  * up by either node, with or without the round's number in its outbox entry.
  *
  * By symmetry the first end is at node 0.
- * An idempotency key names one run. That fails only if both sides of a split go on.
+ * An idempotency key names one run. That fails only if both sides of a split go on, or if the key
+ * expires, which it does only when both nodes have the same rows.
  */
 #include <stdio.h>
 #include <string.h>
@@ -32,6 +33,8 @@ struct state {
     struct end ends[ENDS];
     uint8_t runs[ROUNDS][JOBS]; /* the inputs of each round's run */
     uint8_t has_failed[ROUNDS];
+    uint8_t has_key[ROUNDS];
+    uint8_t has_second_run;
     uint8_t crashes;
 };
 
@@ -39,8 +42,10 @@ struct world {
     uint8_t jobs[ENDS];
     uint8_t times[ENDS]; /* planned times; 0: the rounds are counted */
     bool is_unfit[ENDS];
-    uint8_t crashing;  /* a bit for each end; one of them is taken up again */
-    bool forgets_rows; /* a fault to be found: a received row replaces the known one */
+    uint8_t crashing; /* a bit for each end; one of them is taken up again */
+    bool has_expiry;
+    bool forgets_marks; /* no end is marked as used */
+    bool forgets_rows;  /* a fault to be found: a received row replaces the known one */
 };
 
 static struct ulid id_of(size_t end)
@@ -161,10 +166,16 @@ static void submit(const struct world *w, struct state *s, size_t i)
         }
         return;
     }
-    if (run[0] == 0) {
+    if (!s->has_key[e->number]) {
+        s->has_second_run |= run[0] != 0;
+        s->has_key[e->number] = true;
         memcpy(run, e->inputs, JOBS);
     }
     const struct run_inputs inputs = { .runs = { id_of(run[0]), id_of(run[1]) }, .len = JOBS };
+    struct trigger_round r = unpack(&s->rows[e->owner][e->number], e->number);
+    if (!w->forgets_marks && trigger_round_mark_used(&r, &inputs)) {
+        s->rows[e->owner][e->number] = pack(&r);
+    }
     take_step(e, &entry,
               w->times[i] != 0 ? TRIGGER_ROUND_CLOSE : trigger_round_settle(&entry, &inputs),
               &inputs);
@@ -205,6 +216,7 @@ static void check_laws(struct explorer *x, const struct world *w, const struct s
                              "a retry repeats a failed round");
         }
     }
+    explorer_require(x, !s->has_second_run, "a round starts once");
     explorer_require(x, !is_at_rest || waiting[0] == 0 || waiting[1] == 0, "a full round starts");
 }
 
@@ -223,6 +235,22 @@ static void offer_crashes(struct explorer *x, const struct state *s, size_t i)
             }
             explorer_offer(x, &next, has_number ? "adopt" : "adopt_without_number", (int)i);
         }
+    }
+}
+
+/* An end that waits may be on a node that is down for a day. A submit does not take that long. */
+static void offer_expiry(struct explorer *x, const struct state *s)
+{
+    struct state next = *s;
+
+    for (size_t i = 0; i < ENDS; i++) {
+        if (s->ends[i].phase == SUBMITTING) {
+            return;
+        }
+    }
+    if (memcmp(s->rows[0], s->rows[1], sizeof s->rows[0]) == 0) {
+        memset(next.has_key, 0, sizeof next.has_key);
+        explorer_offer(x, &next, "keys_expire", 0);
     }
 }
 
@@ -259,6 +287,9 @@ static void expand(struct explorer *x, const void *state, void *arg)
             is_at_rest = false;
         }
     }
+    if (w->has_expiry) {
+        offer_expiry(x, s);
+    }
     check_laws(x, w, s, is_at_rest);
 }
 
@@ -273,8 +304,10 @@ static const char *find_broken_law(struct world w)
 
 TEST(counted_rounds_use_or_skip_each_end_once)
 {
-    assert_string_equal(find_broken_law((struct world){ .jobs = { 0, 0, 1, 1 }, .crashing = 1 }),
-                        "none");
+    /* The marks would multiply this world's states, and law 1 must hold without them. */
+    const struct world w = { .jobs = { 0, 0, 1, 1 }, .crashing = 1, .forgets_marks = true };
+
+    assert_string_equal(find_broken_law(w), "none");
     assert_string_equal(find_broken_law((struct world){ .jobs = { 0, 0, 0, 1 }, .crashing = 2 }),
                         "none");
 }
@@ -295,6 +328,18 @@ TEST(retries_of_both_branches_repeat_a_failed_round)
     assert_string_equal(find_broken_law(w), "none");
 }
 
+TEST(a_round_does_not_start_again_when_its_key_has_expired)
+{
+    struct world counted = { .jobs = { 0, 0, 1, 1 }, .has_expiry = true };
+    struct world planned = { .jobs = { 0, 0, 1, 1 }, .times = { 1, 2, 1, 2 }, .has_expiry = true };
+
+    assert_string_equal(find_broken_law(counted), "none");
+    assert_string_equal(find_broken_law(planned), "none");
+    counted.forgets_marks = planned.forgets_marks = true;
+    assert_string_equal(find_broken_law(counted), "a round starts once");
+    assert_string_equal(find_broken_law(planned), "a round starts once");
+}
+
 TEST(the_model_finds_what_rows_without_a_join_lose)
 {
     const struct world w = { .jobs = { 0, 0, 1, 1 }, .crashing = 1, .forgets_rows = true };
@@ -303,7 +348,7 @@ TEST(the_model_finds_what_rows_without_a_join_lose)
 }
 
 /* Returns the k-th of 32 values: two numbers, and the subsets of four ends of which three are
- * rivals. */
+ * rivals, and two of those the same run. */
 static struct trigger_round make_value(unsigned k)
 {
     struct trigger_round r = { .number = 1 + k / 16 };
@@ -311,7 +356,7 @@ static struct trigger_round make_value(unsigned k)
     for (unsigned i = 0; i < 4; i++) {
         if ((k >> i & 1) != 0) {
             (void)trigger_round_add(&r, r.number, i / 3,
-                                    (struct trigger_round_end){ id_of(i + 1), i % 2 });
+                                    (struct trigger_round_end){ id_of(i == 1 ? 1 : i + 1), i % 2 });
         }
     }
     return r;
