@@ -101,7 +101,8 @@ const struct trigger_tally *trigger_plan_merge_firing_counts(struct trigger_plan
 
 /* Returns the wall-clock time at which trigger_plan_pop_due_firing() has work, or INT64_MAX. */
 int64_t trigger_plan_get_deadline_us(const struct trigger_plan *p);
-/* Finds a schedule that this node has to fire. It is not returned again before its finish. */
+/* Finds a schedule that this node has to fire, or whose last times were skipped: finishing that
+ * firing counts them. It is not returned again before its finish. */
 bool trigger_plan_pop_due_firing(struct trigger_plan *p, struct trigger_firing *ret);
 /* Returns the firing's schedule if it is still due and this node's, or else NULL. */
 const struct trigger_schedule *trigger_plan_find_due_schedule(const struct trigger_plan *p,

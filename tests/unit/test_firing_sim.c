@@ -107,6 +107,39 @@ SCENARIO(the_times_that_a_document_has_paused_stay_counted_after_a_restart)
     (void)firing_end();
 }
 
+/* The node with the faster clock owns the schedule. The seeds vary the node that resumes it. */
+static void resume_with_clocks_apart(bool is_edit, uint32_t seconds)
+{
+    assert_int_equal(setenv("CLOCK_SKEW", "50", 1), 0);
+    for (unsigned i = 0; i < 4; i++) {
+        firing_begin(test_seed("firing") + i, 2, seconds);
+        script_pass(30);
+        struct due_trigger *t =
+            apply_trigger(&(struct due_spec){ .kind = DUE_SCHEDULE, .job = "b", .period_s = 5 });
+        for (int paused = 1; paused >= 0; paused--) {
+            script_pass(60);
+            if (is_edit) {
+                t->spec.is_paused_by_document = paused;
+                firing_apply("b");
+            } else {
+                firing_pause(t, paused);
+            }
+        }
+        (void)firing_end();
+    }
+    assert_int_equal(unsetenv("CLOCK_SKEW"), 0);
+}
+
+SCENARIO(the_times_before_an_edit_are_counted_whatever_the_clock_that_dates_it)
+{
+    resume_with_clocks_apart(true, 240);
+}
+
+SCENARIO(all_nodes_count_the_last_times_as_skipped_whatever_their_clocks)
+{
+    resume_with_clocks_apart(false, 150);
+}
+
 SCENARIO(a_node_that_missed_a_deletion_counts_the_new_schedule_from_zero)
 {
     firing_begin(test_seed("firing"), 2, 30);
