@@ -109,3 +109,16 @@ def test_an_end_that_waits_joins_its_period_when_all_jobs_get_schedules(node):  
     put(node, "orders", "true", triggers={"schedules": [{"cron": "0 2 1 * *"}]})
     orders = fire(node, "orders", "03-01T02:00")
     assert list_reports(node, 1) == [[rates, orders]]
+
+
+def test_a_job_that_follows_a_scheduled_job_is_backfilled_by_its_periods(node):  # noqa: F811
+    for name, cron in ("rates", "0 1 1 * *"), ("orders", "0 2 1 * *"):
+        put(node, name, "true", triggers={"schedules": [{"cron": cron}]})
+    put(node, "converted", "true", triggers={"after": [{"job": "rates"}]})
+    put(node, "report", "true", triggers={"after": [{"job": ["converted", "orders"]}]})
+    for month in 1, 2:
+        fire(node, "rates", f"0{month}-01T01:00")
+        ended_runs(node, "converted", month)
+    february, january = (r["id"] for r in runs_of(node, "converted"))
+    orders = [fire(node, "orders", f"0{month}-01T02:00") for month in (2, 1)]
+    assert list_reports(node, 2) == [[february, orders[0]], [january, orders[1]]]

@@ -98,7 +98,17 @@ static void check_periods(size_t len)
     }
 }
 
-SCENARIO(each_period_has_one_round_while_nodes_die)
+static void apply_report(const char *first)
+{
+    char more[128];
+
+    (void)snprintf(more, sizeof more, ",\"triggers\":{\"after\":[{\"job\":[\"%s\",\"orders\"]}]}",
+                   first);
+    script_apply_named(0, "report", more);
+}
+
+/* `first` is "rates", or "converted", which follows that job. */
+static void play_periods_while_nodes_die(const char *first)
 {
     const uint64_t seed = test_seed("rounds");
     struct rng rng;
@@ -109,7 +119,12 @@ SCENARIO(each_period_has_one_round_while_nodes_die)
     script_apply_named(0, "rates", ",\"triggers\":{\"schedules\":[{\"cron\":\"0/10 * * * * *\"}]}");
     script_apply_named(0, "orders",
                        ",\"triggers\":{\"schedules\":[{\"cron\":\"3/10 * * * * *\"}]}");
-    script_apply_named(0, "report", ",\"triggers\":{\"after\":[{\"job\":[\"rates\",\"orders\"]}]}");
+    if (strcmp(first, "converted") == 0) {
+        script_apply_named(0, first, ",\"triggers\":{\"after\":[{\"job\":\"rates\"}]}");
+    }
+    apply_report(first);
+    memset(periods, 0, sizeof periods);
+    successes_len = 0;
     first_period = virtual_wall_us(virtual_now_us()) / PERIOD_US + 2;
     for (size_t fault = 0; fault < 2 * NODES; fault++) {
         struct virtual_host *h = &virtual_hosts[fault % NODES];
@@ -124,6 +139,16 @@ SCENARIO(each_period_has_one_round_while_nodes_die)
     check_periods((size_t)len);
     virtual_program = NULL;
     virtual_cluster_stop();
+}
+
+SCENARIO(each_period_has_one_round_while_nodes_die)
+{
+    play_periods_while_nodes_die("rates");
+}
+
+SCENARIO(a_job_that_only_follows_a_scheduled_job_is_paired_by_its_periods)
+{
+    play_periods_while_nodes_die("converted");
 }
 
 static void on_triggers_listed(void *arg, const struct answer_error *error, struct str text)
@@ -230,15 +255,6 @@ static void apply_monthly_job(const char *name, int64_t seconds)
         ",\"timeout\":\"72h\",\"triggers\":{\"schedules\":[{\"cron\":\"%d %d %d %d * *\"}]}",
         c.second, c.minute, c.hour, c.day);
     script_apply_named(0, name, more);
-}
-
-static void apply_report(const char *first)
-{
-    char more[128];
-
-    (void)snprintf(more, sizeof more, ",\"triggers\":{\"after\":[{\"job\":[\"%s\",\"orders\"]}]}",
-                   first);
-    script_apply_named(0, "report", more);
 }
 
 SCENARIO(an_end_that_returns_after_its_key_has_expired_does_not_start_its_round_again)

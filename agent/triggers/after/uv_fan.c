@@ -7,7 +7,7 @@
 
 #include <stdio.h>
 
-enum { SECOND_US = 1000000 };
+enum { SECOND_US = 1000000, HOUR_MS = 3600 * 1000 };
 
 struct triggers_round_key triggers_format_round_prefix(const char *job,
                                                        const struct trigger_after *a,
@@ -210,10 +210,16 @@ void triggers_init_fan_end(struct triggers_fan_end *e, const struct trigger_afte
     e->entry.job = (uint8_t)trigger_after_find_row(a, run->job);
     e->dependencies = trigger_after_hash_dependencies(a);
     /* A schedule that is fired by hand without a time plans its run for the present microsecond. */
-    if (run->scheduled_us % SECOND_US == 0 &&
-        (run->trigger == RUN_TRIGGER_SCHEDULE || is_repeat(run))) {
+    if (run->scheduled_us % SECOND_US != 0) {
+        return;
+    }
+    if (run->trigger == RUN_TRIGGER_SCHEDULE || is_repeat(run)) {
         e->planned_us = run->scheduled_us;
         e->is_backfill =
             !triggers_is_firing_of_schedule(run, str_of(run_read_trigger_id(run, schedule)));
+    } else if (run_is_step(run) && !trigger_has_period(triggers_find(e->node, str_of(run->job)))) {
+        /* A step does not say how its root was fired, but the root's id says when. */
+        e->planned_us = run->scheduled_us;
+        e->is_backfill = (int64_t)ulid_ms(run_get_pipeline(run)) - e->planned_us / 1000 > HOUR_MS;
     }
 }

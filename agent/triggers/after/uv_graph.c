@@ -2,6 +2,7 @@
 
 #include <stdio.h>
 
+#include "agent/triggers/schedules/pairing.h"
 #include "agent/triggers/uv_problems.h"
 
 enum { ORIGINS_MAX = 64 }; /* the nearest preceding jobs that are tried as the origin of a join */
@@ -122,14 +123,31 @@ const struct list *triggers_get_followers(const struct node *n, const char *job)
     return g != NULL ? &g->refs : &none;
 }
 
-static size_t count_triggers(const struct trigger_set *set)
+static bool has_only_one_after_trigger(const struct trigger_set *set)
 {
     size_t len = 0;
 
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         len += set->lists[k].len;
     }
-    return len;
+    return len == 1 && set->after_len == 1;
+}
+
+const struct trigger_entry *triggers_find_planning_job(const struct node *n, const char *job)
+{
+    for (size_t depth = 0; depth < ORIGINS_MAX; depth++) {
+        const struct trigger_entry *x = triggers_find_indexed_job(n, str_of(job));
+        if (x == NULL || trigger_has_period(x->set)) {
+            return x;
+        }
+        const struct trigger_after *a = x->set->after;
+        if (!has_only_one_after_trigger(x->set) || a->jobs_len != 1 || a->of_pipeline ||
+            !trigger_after_matches_outcome(a, a->jobs[0], TRIGGER_AFTER_SUCCEEDED)) {
+            return NULL;
+        }
+        job = a->jobs[0];
+    }
+    return NULL;
 }
 
 const char *triggers_find_missing_job(const struct node *n, const char *job,
@@ -146,7 +164,7 @@ const char *triggers_find_missing_job(const struct node *n, const char *job,
         if (set == NULL && !does_job_exist(n, jobs[at])) {
             return jobs[at];
         }
-        const bool only_follows = set != NULL && set->after_len == 1 && count_triggers(set) == 1;
+        const bool only_follows = set != NULL && has_only_one_after_trigger(set);
         for (size_t k = 0; only_follows && k < set->after[0].jobs_len && len < ORIGINS_MAX; k++) {
             jobs[len++] = set->after[0].jobs[k];
         }

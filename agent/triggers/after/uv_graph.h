@@ -24,6 +24,9 @@ bool triggers_is_pipeline_join(struct node *n, const char *origin, const struct 
  * NULL. Jobs with a step in v, which may be NULL, count as present. */
 const char *triggers_find_missing_job(const struct node *n, const char *job,
                                       const struct pipeline_view *v);
+/* Returns the job whose schedules plan the runs of `job`: that job itself, or the head of the chain
+ * of single triggers that alone starts it. NULL: there is none. */
+const struct trigger_entry *triggers_find_planning_job(const struct node *n, const char *job);
 
 /* Returns the triggers that wait for the job, as struct trigger_ref. */
 const struct list *triggers_get_followers(const struct node *n, const char *job);

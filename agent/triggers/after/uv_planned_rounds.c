@@ -1,6 +1,6 @@
 /*
- * The rounds of a fan-in whose jobs all have schedules. A round's number is its last planned time
- * (schedules/pairing.h). The kinds of rows (uv_fan.c) are:
+ * The rounds of a fan-in whose jobs are all planned by schedules. A round's number is its last
+ * planned time (schedules/pairing.h). The kinds of rows (uv_fan.c) are:
  *
  *   time     the recent rounds
  *   past     a round whose `time` row a later round has taken, as in a backfill
@@ -11,6 +11,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/accepting/uv_firing.h"
 #include "agent/triggers/after/uv_fan.h"
+#include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/plan.h"
 #include "common/sys/sys.h"
@@ -22,20 +23,24 @@ enum {
     PAST_KEPT_MS = 7 * 86400 * 1000,
 };
 
-bool triggers_has_planned_rounds(const struct node *n, const struct trigger_after *a)
-{
-    for (size_t k = 0; k < a->jobs_len; k++) {
-        if (!trigger_has_period(triggers_find(n, str_of(a->jobs[k])))) {
-            return false;
-        }
-    }
-    return cluster_supports_protocol(n, PROTOCOL_0_7);
-}
-
 static const struct trigger_entry *find_job(const struct node *n, const struct trigger_after *a,
                                             size_t row)
 {
-    return triggers_find_indexed_job(n, str_of(trigger_after_get_job(a, row)));
+    return triggers_find_planning_job(n, trigger_after_get_job(a, row));
+}
+
+/* The jobs of one schedule's pipeline make a join, and rounds only when they are run by hand. */
+bool triggers_has_planned_rounds(const struct node *n, const struct trigger_after *a)
+{
+    bool is_join = true;
+
+    for (size_t row = 0; row < a->jobs_len; row++) {
+        if (find_job(n, a, row) == NULL) {
+            return false;
+        }
+        is_join = is_join && find_job(n, a, row) == find_job(n, a, 0);
+    }
+    return !is_join && cluster_supports_protocol(n, PROTOCOL_0_7);
 }
 
 /* Finds the end's round, at first and after an edit of one of the jobs. */
@@ -53,7 +58,9 @@ static void update_pairing(struct triggers_fan_end *e, const struct trigger_afte
     for (size_t row = 0; row < a->jobs_len; row++) {
         const struct trigger_entry *x = find_job(e->node, a, row);
         jobs[row].schedules = x->set->schedules;
-        jobs[row].len = trigger_after_find_row(a, x->name) == row ? x->set->schedules_len : 0;
+        jobs[row].len = trigger_after_find_row(a, trigger_after_get_job(a, row)) == row
+                            ? x->set->schedules_len
+                            : 0;
         for (size_t i = 0; i < jobs[row].len; i++) {
             jobs[row].zones[i] = triggers_find_zone_or_utc(x->name, x->set->schedules[i].zone);
         }
@@ -98,7 +105,8 @@ struct search {
     struct triggers_fan_end *end;
     uint64_t revisions;
     uint8_t job;
-    struct ulid candidate; /* may be the run, if its key has expired */
+    struct ulid candidate; /* may be the scheduled run, if its key has expired */
+    bool wants_step;       /* the job follows the scheduled one */
 };
 
 static bool is_node_missing(const struct node *n)
@@ -115,7 +123,8 @@ static bool is_node_missing(const struct node *n)
 
 /* A run that has ended may have no outbox entry for the fan-in: it may be older than the trigger.
  */
-static void record_search_result(const struct search *s, const struct run *run)
+static void record_search_result(const struct search *s, const struct run *root,
+                                 const struct pipeline_view *v)
 {
     struct triggers_fan_end *e = s->end;
     const struct trigger_after *a =
@@ -124,24 +133,28 @@ static void record_search_result(const struct search *s, const struct run *run)
     if (a == NULL || s->revisions != e->revisions) {
         return;
     }
-    if (run == NULL || run->scheduled_us != e->pairing.times[s->job].at_us) {
-        e->absent |= is_node_missing(e->node) ? 0 : 1U << s->job;
-    } else if (run_is_ended(run)) {
+    const char *job = trigger_after_get_job(a, s->job);
+    const struct pipeline_step *step = v != NULL ? pipeline_find_newest_step(v, job) : NULL;
+    const struct run *run = step != NULL ? &step->run : root;
+    const bool is_of_time = run != NULL && run->scheduled_us == e->pairing.times[s->job].at_us;
+    if (is_of_time && strcmp(run->job, job) == 0 && run_is_ended(run)) {
         const struct trigger_round_entry entry = { .run = run->id,
                                                    .number = e->entry.number,
                                                    .job = s->job,
                                                    .is_unfit =
                                                        !pipeline_run_end_matches_trigger(a, run) };
         (void)update_round(e, a, &entry, false);
-    } else {
-        e->unfinished[s->job] = run->id;
+    } else if (is_of_time && (v == NULL || v->state == RUN_RUNNING)) {
+        e->unfinished[s->job] = run_get_pipeline(run);
+    } else if (!is_node_missing(e->node)) {
+        e->absent |= 1U << s->job;
     }
 }
 
 static void on_candidate_read(void *arg, const struct pipeline_view *v)
 {
-    if (v->root != NULL || v->is_exhaustive) {
-        record_search_result(arg, v->root);
+    if (!v->lacks_step || v->is_exhaustive) {
+        record_search_result(arg, v->root, v);
     }
     (void)scope_end(scope_of(arg));
 }
@@ -150,13 +163,14 @@ static void on_key_checked(void *arg, enum answer_code code, const struct run *r
 {
     struct search *s = arg;
 
-    if (code == ANSWER_OK && run == NULL && !ulid_is_zero(s->candidate)) {
+    s->candidate = run != NULL ? run->id : s->candidate;
+    if (code == ANSWER_OK && (run == NULL || s->wants_step) && !ulid_is_zero(s->candidate)) {
         pipelines_read_steps_and_state(s->end->node, scope_of(s), s->candidate, on_candidate_read,
                                        s);
         return;
     }
     if (code == ANSWER_OK) {
-        record_search_result(s, run);
+        record_search_result(s, run, NULL);
     }
     (void)scope_end(scope_of(s));
 }
@@ -185,7 +199,8 @@ static bool search_lacking_runs(struct triggers_fan_end *e, const struct trigger
         }
         if (triggers_is_schedule_past(e->node, x->name, s, time.at_us)) {
             struct search *search = scope_open(scope_of(e), sizeof *search, NULL);
-            *search = (struct search){ e, e->revisions, (uint8_t)row, e->unfinished[row] };
+            *search = (struct search){ e, e->revisions, (uint8_t)row, e->unfinished[row],
+                                       strcmp(x->name, trigger_after_get_job(a, row)) != 0 };
             if (ulid_is_zero(search->candidate)) {
                 search->candidate =
                     triggers_get_last_run(e->node, x->name, RUN_TRIGGER_SCHEDULE, &s->common);
