@@ -19,7 +19,7 @@
 struct triggers;
 extern const struct node_part triggers_part, triggers_last_part;
 
-/* Creates the node's trigger state, with hooks and sensors. Returns 0, -ENOMEM, -EINVAL or -EIO
+/* Creates the node's trigger state, with hooks and sensors. Returns 0, -EINVAL or -EIO
  * (mqtt.url), or -Exxx (the MQTT password file). */
 int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
 /* Reads the triggers of all registered jobs out of the store; firing begins when that is done. */

@@ -77,19 +77,9 @@ struct trigger_plan *trigger_plan_new(const struct trigger_plan_config *cfg)
 
     p->cfg = *cfg;
     map_init(&p->jobs, cfg->max, cfg->k0, cfg->k1);
-    /* Leave extra capacity: a job's new schedules are added before its old ones are removed. */
-    heap_init(&p->heap, cfg->max + TRIGGER_PER_JOB_MAX);
+    heap_init(&p->heap, cfg->max);
     list_init(&p->all);
     return p;
-}
-
-static void job_free(struct trigger_plan *p, struct plan_job *j)
-{
-    for (size_t i = 0; i < j->n; i++) {
-        heap_remove(&p->heap, &j->entries[i].due);
-    }
-    trigger_set_unref(j->set);
-    mem_free(j);
 }
 
 static void remove_job_from_plan(struct trigger_plan *p, struct plan_job *j)
@@ -97,7 +87,11 @@ static void remove_job_from_plan(struct trigger_plan *p, struct plan_job *j)
     p->len -= j->n;
     (void)map_remove(&p->jobs, str_of(j->name));
     list_remove(&j->link);
-    job_free(p, j);
+    for (size_t i = 0; i < j->n; i++) {
+        heap_remove(&p->heap, &j->entries[i].due);
+    }
+    trigger_set_unref(j->set);
+    mem_free(j);
 }
 
 struct trigger_plan *trigger_plan_free(struct trigger_plan *p)
@@ -144,7 +138,6 @@ static void set_next_check_time(struct trigger_plan *p, struct entry *e, int64_t
     } else if (e->due.index != SIZE_MAX) {
         heap_update(&p->heap, &e->due, time_to_heap_key(at_us));
     } else {
-        /* Cannot fail: job_new() has grown the heap. */
         INSIST(heap_push(&p->heap, &e->due, time_to_heap_key(at_us)) == 0);
     }
 }
@@ -561,31 +554,18 @@ static void init_planned_schedule(const struct trigger_plan *p, struct plan_job 
 }
 
 /* Creates a job and its entries, without planning them. */
-static int job_new(struct trigger_plan *p, struct str job, struct trigger_set *set,
-                   const struct trigger_zone *const *zones, struct plan_job **ret)
+static struct plan_job *job_new(struct trigger_plan *p, struct str job, struct trigger_set *set,
+                                const struct trigger_zone *const *zones)
 {
-    size_t n = set->schedules_len;
-    struct plan_job *j = mem_zalloc(sizeof *j + n * sizeof j->entries[0]);
-    int rc = str_copy(j->name, sizeof j->name, job);
+    struct plan_job *j = mem_zalloc(sizeof *j + set->schedules_len * sizeof j->entries[0]);
 
-    if (rc != 0) {
-        mem_free(j);
-        return rc;
-    }
+    REQUIRE(str_copy(j->name, sizeof j->name, job) == 0);
     j->set = trigger_set_ref(set);
-    list_init(&j->link);
-    for (size_t i = 0; rc == 0 && i < n; i++) {
+    j->n = set->schedules_len;
+    for (size_t i = 0; i < j->n; i++) {
         init_planned_schedule(p, j, i, zones[i]);
-        j->n = i + 1;
-        /* Allocate the heap slot now, so that planning cannot fail later. */
-        rc = heap_push(&p->heap, &j->entries[i].due, UINT64_MAX);
     }
-    if (rc != 0) {
-        job_free(p, j);
-        return rc;
-    }
-    *ret = j;
-    return 0;
+    return j;
 }
 
 int trigger_plan_set_job_schedules(struct trigger_plan *p, struct str job, struct trigger_set *set,
@@ -594,24 +574,18 @@ int trigger_plan_set_job_schedules(struct trigger_plan *p, struct str job, struc
     struct plan_job *old = map_get(&p->jobs, job);
     size_t others = p->len - (old != NULL ? old->n : 0);
     size_t n = set != NULL ? set->schedules_len : 0;
-    struct plan_job *j = NULL;
-    int rc = others + n > p->cfg.max ? -ENOBUFS : 0;
 
-    if (rc == 0 && n != 0) {
-        rc = job_new(p, job, set, zones, &j);
+    if (others + n > p->cfg.max) {
+        return -ENOBUFS;
     }
-    if (rc == 0 && old != NULL) {
+    struct plan_job *j = n != 0 ? job_new(p, job, set, zones) : NULL;
+    if (old != NULL) {
         remove_job_from_plan(p, old);
     }
-    if (rc == 0 && j != NULL) {
-        rc = map_add(&p->jobs, str_of(j->name), j);
+    if (j == NULL) {
+        return 0;
     }
-    if (rc != 0 && j != NULL) {
-        job_free(p, j);
-    }
-    if (rc != 0 || j == NULL) {
-        return rc;
-    }
+    INSIST(map_add(&p->jobs, str_of(j->name), j) == 0);
     list_push_back(&p->all, &j->link);
     p->len += j->n;
     for (size_t i = 0; i < j->n; i++) {

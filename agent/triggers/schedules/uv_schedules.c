@@ -429,10 +429,8 @@ static void plan_job_schedules(struct triggers_schedules *t, const struct trigge
             s->since_ahead_us = triggers_get_writer_lead_us(t->planner.node, &row);
         }
     }
-    int rc = triggers_plan_job_schedules(&t->planner, str_of(x->name), x->set, zones);
-    if (rc != 0) {
-        log_error("the schedules of job '%s' will not fire: %s", x->name,
-                  rc == -ENOBUFS ? "there are too many schedules" : err_name(rc));
+    if (triggers_plan_job_schedules(&t->planner, str_of(x->name), x->set, zones) != 0) {
+        log_error("the schedules of job '%s' will not fire: there are too many schedules", x->name);
     }
 }
 

@@ -69,7 +69,7 @@ struct trigger_mqtt_counters {
 
 /* Returns 0 if url is mqtt://HOST[:PORT] or mqtts://HOST[:PORT], else -EINVAL. */
 int trigger_mqtt_check_url(const char *url, struct err *e);
-/* Begins to connect. Returns 0, -EINVAL (bad url), -ENOMEM or -EIO. */
+/* Begins to connect. Returns 0, -EINVAL (bad url) or -EIO. */
 int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mqtt **ret,
                        struct err *e);
 /* Disconnects and frees m; the broker keeps the session. Blocks for some milliseconds, and calls
