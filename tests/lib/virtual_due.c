@@ -619,13 +619,25 @@ static bool may_be_missed(const struct due_firing *first, const struct record *r
            ((h.catch_ups & BIT(DUE_NONE)) != 0 && age_us >= late_us);
 }
 
+/* With clocks apart, the times of two revisions overlap. A range has those of one period. */
+static bool is_in_range(const struct due_firing *f, const struct record *r)
+{
+    if (f->trigger != r->trigger || f->at_us < r->first_us || f->at_us > r->last_us) {
+        return false;
+    }
+    if (get_leeway_us(f->trigger) == 0 || !f->is_optional || r->last_us == r->first_us) {
+        return true;
+    }
+    return (f->at_us - r->first_us) * ((int64_t)r->count - 1) % (r->last_us - r->first_us) == 0;
+}
+
 static void match_range(const struct record *r)
 {
     uint64_t count = 0;
     const struct due_firing *first = NULL;
 
     for (struct due_firing *f = all.firings; f < all.firings + all.firings_len; f++) {
-        if (f->trigger == r->trigger && f->at_us >= r->first_us && f->at_us <= r->last_us) {
+        if (is_in_range(f, r)) {
             first = f->at_us == r->first_us ? f : first;
             f->ranges++;
             count++;
