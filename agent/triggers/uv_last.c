@@ -95,7 +95,7 @@ static struct str format_skip_count_key(char dst[KEY_CAP], const char *key, uint
 }
 
 /* The row "COUNT CREATED_US MARK…". By the time, a trigger ignores the row of a deleted trigger
- * with its id. The marks are hashes of the last skipped steps' keys, the newest first. */
+ * with its id. The marks are hashes of the last skipped firings' keys, the newest first. */
 struct skips {
     uint64_t count;
     char marks[MARKS_MAX * MARK_LEN + 1];
@@ -152,21 +152,20 @@ static bool is_skip_already_counted(const struct node *n, const struct firing *f
     return strstr(s.marks, mark) != NULL;
 }
 
-static struct str format_step_mark(char dst[MARK_LEN + 1], const struct triggers_follower *step)
+static struct str format_mark(char dst[MARK_LEN + 1], const char *firing)
 {
-    (void)snprintf(dst, MARK_LEN + 1, "%08x ",
-                   (uint32_t)map_hash(0, 0, step->key, strlen(step->key)));
+    (void)snprintf(dst, MARK_LEN + 1, "%08x ", (uint32_t)map_hash(0, 0, firing, strlen(firing)));
     return str_of(dst);
 }
 
-void triggers_count_skipped_step(struct node *n, const struct triggers_follower *step,
-                                 const struct trigger *t)
+void triggers_count_skip_once(struct node *n, const char *job, unsigned kind,
+                              const struct trigger *t, const char *firing)
 {
     struct firing f = { .skips = 1, .created_us = t->created_us };
     char mark[MARK_LEN + 1];
 
-    (void)format_trigger_id_key(f.key, step->job, RUN_TRIGGER_AFTER, t);
-    (void)format_step_mark(mark, step);
+    (void)format_trigger_id_key(f.key, job, kind, t);
+    (void)format_mark(mark, firing);
     for (size_t i = 0; i < n->firings->counters_len; i++) {
         if (is_skip_already_counted(n, &f, n->firings->counters[i], mark)) {
             return;
@@ -188,7 +187,7 @@ static void take_back_skips(struct node *n, const char *key, int64_t created_us,
         char *found = word.n == MARK_LEN - 1 && str_copy(mark, sizeof mark, word) == 0
                           ? strstr(own.marks, mark)
                           : NULL;
-        if (found != NULL) {
+        if (found != NULL && found[0] != '-') { /* dashes replace a mark that is taken back */
             memset(found, '-', word.n);
             own.count--;
         }
@@ -208,7 +207,7 @@ void triggers_uncount_skipped_step(struct node *n, const struct triggers_followe
     char mark[MARK_LEN + 1];
 
     (void)format_trigger_id_key(key, step->job, RUN_TRIGGER_AFTER, t);
-    take_back_skips(n, key, t->created_us, format_step_mark(mark, step));
+    take_back_skips(n, key, t->created_us, format_mark(mark, step->key));
 }
 
 static void add_counter(struct firings *all, uint32_t node)
@@ -254,11 +253,20 @@ static void on_skip_row_changed(void *arg, const struct table_row_view *row,
         return;
     }
     add_counter(n->firings, writer);
-    struct str marks = row->value;
-    if (writer < n->id32 && parse_skip_row(&marks, &their_count, &created_us)) {
-        (void)str_copy(key, sizeof key, str_slice(row->key, 0, (size_t)str_rfind(row->key, '/')));
-        take_back_skips(n, key, created_us, marks);
+    struct str value = row->value;
+    if (writer >= n->id32 || !parse_skip_row(&value, &their_count, &created_us)) {
+        return;
     }
+    /* All such rows count, because a write for a row that came with this one is still deferred. */
+    AUTO_BUF struct buf marks = BUF_INIT(COUNTERS_MAX * SKIPS_ROW_CAP);
+    (void)str_copy(key, sizeof key, str_slice(row->key, 0, (size_t)str_rfind(row->key, '/')));
+    for (size_t i = 0; i < n->firings->counters_len; i++) {
+        if (n->firings->counters[i] < n->id32) {
+            const struct skips s = read_skip_count(n, key, created_us, n->firings->counters[i]);
+            (void)buf_adds(&marks, s.marks);
+        }
+    }
+    take_back_skips(n, key, created_us, buf_str(&marks));
 }
 
 void triggers_count_skipped_firing(struct node *n, const char *job, const struct trigger *t)

@@ -292,11 +292,12 @@ struct ulid triggers_get_last_run(const struct node *n, const char *job, unsigne
 void triggers_write_last_run(const struct triggers_one *t, struct json_w *w);
 /* Returns when the trigger last started a run; 0: never. */
 int64_t triggers_get_last_run_time_us(const struct triggers_one *t);
-/* Counts a firing of a sensor that the user has asked to skip. */
+/* Counts a firing of a sensor that `every` has suppressed. */
 void triggers_count_skipped_firing(struct node *n, const char *job, const struct trigger *t);
-/* The same for `after`. A step that recurs after a crash or a failover is counted once. */
-void triggers_count_skipped_step(struct node *n, const struct triggers_follower *step,
-                                 const struct trigger *t);
+/* Counts a skipped firing that has the idempotency key `firing`. It is counted once, even if it
+ * recurs after a crash or at another node. */
+void triggers_count_skip_once(struct node *n, const char *job, unsigned kind,
+                              const struct trigger *t, const char *firing);
 /* Takes that count back, if this node has made it, for a step that has started after all. */
 void triggers_uncount_skipped_step(struct node *n, const struct triggers_follower *step,
                                    const struct trigger *t);

@@ -364,6 +364,25 @@ SCENARIO(a_stored_firing_that_has_its_run_is_not_skipped_by_a_later_pause)
     assert_int_equal(firing_end().runs, 1);
 }
 
+/* At the end of the drain, a node takes over the firings of a writer that still seems drained. */
+SCENARIO(two_nodes_that_skip_one_stored_firing_count_it_once)
+{
+    for (unsigned i = 0; i < 3; i++) {
+        firing_begin(test_seed("firing") + i, 3, 0);
+        struct due_trigger *t = apply_trigger(&(struct due_spec){ .kind = DUE_SENSOR, .job = "a" });
+        firing_begin_fault(FIRING_DRAIN, FIRING_ALL_HOSTS);
+        script_pass(5);
+        publish_readings(t, 20);
+        script_pass(5);
+        virtual_network.delay_max_us = 500000;
+        firing_end_fault();
+        firing_pause(t, true);
+        script_pass(10);
+        virtual_network.delay_max_us = 1000;
+        (void)firing_end();
+    }
+}
+
 SCENARIO(nodes_that_end_a_drain_together_do_not_skip_a_time_for_each_other)
 {
     const struct due_spec once = {

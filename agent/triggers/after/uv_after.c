@@ -212,7 +212,8 @@ static bool close_round_end(struct following *f, const struct trigger_after *a,
         return false;
     }
     if (step == TRIGGER_ROUND_SKIP) {
-        triggers_count_skipped_step(f->node, &f->fan->what, &a->common);
+        triggers_count_skip_once(f->node, f->what.job, RUN_TRIGGER_AFTER, &a->common,
+                                 f->fan->what.key);
     } else if (a != NULL && f->entry->earlier) {
         triggers_uncount_skipped_step(f->node, &f->fan->what, &a->common);
     }
@@ -282,7 +283,7 @@ static bool count_skip_if_paused(const struct following *f)
     if (a == NULL || !a->common.paused) {
         return false;
     }
-    triggers_count_skipped_step(f->node, &f->what, &a->common);
+    triggers_count_skip_once(f->node, f->what.job, RUN_TRIGGER_AFTER, &a->common, f->what.key);
     return true;
 }
 

@@ -213,7 +213,7 @@ static void skip_firing(void *arg, enum answer_code code, const struct run *run)
         return;
     }
     if (def != NULL && run == NULL) {
-        triggers_count_skipped_firing(f->firing.node, f->job, &def->common);
+        triggers_count_skip_once(f->firing.node, f->job, RUN_TRIGGER_SENSOR, &def->common, f->key);
     }
     end_firing(f);
 }
