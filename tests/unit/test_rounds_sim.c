@@ -2,6 +2,9 @@
 #include <stdio.h>
 
 #include "agent/jobs/uv_store.h"
+#include "agent/runs/accepting/uv_firing.h"
+#include "agent/table/uv_table.h"
+#include "agent/triggers/after/round.h"
 #include "agent/triggers/schedules/zone.h"
 #include "agent/triggers/uv_triggers.h"
 #include "common/rng.h"
@@ -314,4 +317,53 @@ SCENARIO(a_round_awaits_a_run_that_outlasts_its_key)
         assert_int_equal(succeeded_reports, 1);
         virtual_cluster_stop();
     }
+}
+
+static void count_problem(void *arg, const struct problem *p)
+{
+    ++*(unsigned *)arg;
+}
+
+/* Writes rows of ever smaller sizes, until not even one byte fits. */
+static unsigned fill_rows_of_rounds(struct node *n)
+{
+    static const char value[TRIGGER_ROUND_BYTES_MAX];
+    unsigned rows = 0;
+    char key[16];
+
+    for (size_t bytes = sizeof value; bytes != 0;) {
+        (void)snprintf(key, sizeof key, "x:%u", rows);
+        if (table_write(n->table, TABLE_SCHEDULE, str_of(key), (struct str){ value, bytes }, NULL,
+                        NULL, NULL) == 0) {
+            rows++;
+        } else {
+            bytes /= 2;
+        }
+    }
+    return rows;
+}
+
+SCENARIO(ends_whose_row_cannot_be_written_are_a_problem_until_there_is_space)
+{
+    unsigned problems = 0;
+    char key[16];
+
+    begin_counting_reports(1);
+    struct node *n = virtual_hosts[0].node;
+    script_apply(0, "");
+    apply_monthly_job("orders", 10);
+    apply_report("job");
+    (void)virtual_be(&virtual_hosts[0]);
+    const unsigned rows = fill_rows_of_rounds(n);
+    (void)script_accept(0, "");
+    pass_seconds(30);
+    (void)virtual_be(&virtual_hosts[0]);
+    runs_report_overdue_firings(n, &(struct problem_sink){ count_problem, &problems, 1 });
+    assert_int_equal(problems, 1);
+    assert_int_equal(succeeded_reports, 0);
+    (void)snprintf(key, sizeof key, "x:%u", rows / 2);
+    assert_int_equal(table_remove(n->table, TABLE_SCHEDULE, str_of(key), NULL, NULL, NULL), 0);
+    pass_seconds(10);
+    assert_int_equal(succeeded_reports, 1);
+    virtual_cluster_stop();
 }

@@ -294,8 +294,7 @@ enum trigger_round_step triggers_advance_planned_round(struct triggers_fan_end *
     const enum trigger_round_step step = trigger_round_judge(&r, e->pairing.paired, e->absent);
     e->is_added = e->write_error.code == 0;
     if (step == TRIGGER_ROUND_CLOSE || (e->entry.is_unfit && (lacking >> e->entry.job & 1) == 0)) {
-        return TRIGGER_ROUND_CLOSE; /* the round has run, or another run for this time has succeeded
-                                     */
+        return TRIGGER_ROUND_CLOSE; /* the round has run, or the time has a run that succeeded */
     }
     if (step == TRIGGER_ROUND_START) {
         return describe_start(e, a, &r);
