@@ -114,8 +114,9 @@ uint64_t fitness_get_state_start_ms(const struct node *n)
 int64_t fitness_get_schedule_time_us(const struct node *n)
 {
     const bool is_doubted = fitness_get_own_fault(n) == FITNESS_CLOCK;
+    const struct table *t = table_core(n->table);
 
-    return sys_wall_us() + (is_doubted ? table_clock_off_ms(table_core(n->table)) * 1000 : 0);
+    return sys_wall_us() + (is_doubted ? table_clock_off_ms(t) : table_clock_median_ms(t)) * 1000;
 }
 
 bool fitness_is_node_isolated(const struct node *n)

@@ -33,8 +33,8 @@ bool fitness_is_node_isolated(const struct node *n);
 uint64_t fitness_get_state_start_ms(
     const struct node *n); /* the loop's time at the last change of state */
 
-/* Returns the time for schedules: this machine's, or the majority's if this node may have to fire
- * although its clock is wrong. */
+/* Returns the time for schedules: the median of the members' clocks, so that all nodes agree on
+ * which times follow an edit or a resume. If this node's clock is wrong, the majority's time. */
 int64_t fitness_get_schedule_time_us(const struct node *n);
 
 enum { FITNESS_TEXT_CAP = 512 };

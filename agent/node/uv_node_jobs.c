@@ -9,6 +9,7 @@
  */
 #include <errno.h>
 
+#include "agent/cluster/uv_fitness.h"
 #include "agent/node/uv_node_internal.h"
 #include "agent/supply/uv_supply.h"
 #include "agent/triggers/uv_triggers.h"
@@ -189,7 +190,8 @@ static int revision_choose(struct change *x, const struct job *now, uint32_t las
     x->job->change_source = is_latest ? x->how.source : now->change_source;
     x->changed = now == NULL || x->locked.is_behind || !same_document(now, x->job);
     x->job->revision = x->changed ? last + 1 : current;
-    x->job->updated_us = x->changed ? sys_wall_us() : now->updated_us;
+    x->job->updated_us =
+        x->changed ? fitness_get_schedule_time_us(x->query->node) : now->updated_us;
     memcpy(x->job->applied_by, x->changed ? x->caller.name : now->applied_by,
            sizeof x->job->applied_by);
     x->job->created_us = x->created ? x->job->updated_us : now->created_us;

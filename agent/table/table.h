@@ -331,9 +331,8 @@ struct table_comparison {
     uint64_t answered_ms; /* when the member's last timely response to a query arrived; 0: never */
     bool is_current;      /* the member was active by that response */
     bool is_clock_measured;
-    int64_t ahead_ms;        /* how far the member's clock is ahead, if is_clock_measured */
-    int64_t heard_ahead_ms;  /* the same by its last message, which may have been delayed */
-    int64_t steady_ahead_ms; /* the same when its messages last agreed on it for seconds, or 0 */
+    int64_t ahead_ms;       /* how far the member's clock is ahead, if is_clock_measured */
+    int64_t heard_ahead_ms; /* the same by its last message, which may have been delayed */
 };
 struct table_comparison table_read_comparison(const struct table *t, struct str member);
 /* Returns how far this machine's clock is behind the majority of the members (negative: ahead), or
@@ -342,6 +341,9 @@ int64_t table_clock_off_ms(const struct table *t);
 /* Returns what to add to this machine's clock to get the time of the live member whose clock is
  * furthest ahead, within skew_max_ms. All nodes agree on that time, up to a message's delay. */
 int64_t table_clock_lead_ms(const struct table *t);
+/* The same for the median of the live members' clocks; of two, the slower one. 0 if this machine's
+ * clock is within a second of the median. */
+int64_t table_clock_median_ms(const struct table *t);
 /* Returns when the next TABLE_EV_TICK is due, on now_ms's clock. */
 uint64_t table_deadline_ms(const struct table *t);
 

@@ -159,6 +159,5 @@ struct table_comparison table_read_comparison(const struct table *t, struct str 
         .is_clock_measured = p->measured_ms != 0 && t->now_ms - p->measured_ms < MEASURED_MS,
         .ahead_ms = p->measured_off_ms,
         .heard_ahead_ms = p->said ? p->off_ms : 0,
-        .steady_ahead_ms = p->steady_off_ms,
     };
 }

@@ -151,9 +151,9 @@ struct table_peer {
     uint64_t measured_ms; /* when a round trip last measured off_ms; 0: never */
     int64_t measured_off_ms;
     uint64_t off_changed_ms; /* when two messages last disagreed on off_ms */
-    int64_t steady_off_ms;
-    uint64_t heard_ms;     /* of its last message, or when it came up */
-    uint64_t requested_ms; /* of the oldest confirm or query that it has not responded to, or 0 */
+    int64_t steady_off_ms;   /* off_ms when messages last agreed on it for seconds, or 0 */
+    uint64_t heard_ms;       /* of its last message, or when it came up */
+    uint64_t requested_ms;   /* of the oldest confirm or query that it has not responded to, or 0 */
     uint64_t next_proposal_ms;
     /* Hashes of where the last large deltas to this peer began, the latest first. */
     uint32_t large_deltas[4];

@@ -174,6 +174,40 @@ int64_t table_clock_lead_ms(const struct table *t)
     return lead_ms;
 }
 
+/* A delayed message makes a clock seem behind, but never ahead. */
+static int64_t estimate_off_ms(const struct table_peer *p)
+{
+    return p->off_ms > p->steady_off_ms ? p->off_ms : p->steady_off_ms;
+}
+
+static bool is_median(const struct table *t, int64_t off_ms)
+{
+    enum { NOISE_MS = 1000 };
+    size_t all = 1;
+    size_t slower = off_ms > NOISE_MS;
+    size_t faster = off_ms < -NOISE_MS;
+
+    for (size_t i = 0; i < t->up_len; i++) {
+        const int64_t other_ms = estimate_off_ms(t->up[i]);
+        if (t->up[i]->said && is_near(t, t->up[i]->off_ms, 0)) {
+            all++;
+            slower += other_ms < off_ms - NOISE_MS;
+            faster += other_ms > off_ms + NOISE_MS;
+        }
+    }
+    return 2 * slower < all && 2 * faster <= all;
+}
+
+int64_t table_clock_median_ms(const struct table *t)
+{
+    int64_t off_ms = 0;
+
+    for (size_t i = 0; !is_median(t, off_ms) && i < t->up_len; i++) {
+        off_ms = estimate_off_ms(t->up[i]);
+    }
+    return off_ms;
+}
+
 /* Are most clocks, including this machine's, about off_ms ahead of this machine's? */
 static bool has_majority(const struct table *t, int64_t off_ms)
 {

@@ -69,7 +69,6 @@ struct trigger_schedule {
     int64_t end_us;
     int64_t anchor_us;      /* an interval without start_at counts from here */
     int64_t since_us;       /* only later times are due */
-    int64_t since_ahead_us; /* how far the clock that gave since_us is ahead of this node's */
     uint64_t earlier_times; /* that were due up to since_us, by earlier revisions */
     uint64_t times;         /* run_times: the total number of firings; 0: no limit */
 };

@@ -6,8 +6,6 @@
  */
 #include <errno.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <sys/param.h>
 
 #include "agent/cluster/uv_fitness.h"
 #include "agent/table/uv_table.h"
@@ -38,18 +36,7 @@ static char *format_pause_key(char dst[KEY_CAP], const char *job, const struct t
 struct pause {
     bool is_paused;
     int64_t since_us, despite_us;
-    int64_t local_us; /* since_us by this node's clock */
 };
-
-int64_t triggers_get_writer_lead_us(const struct node *n, const struct table_row_view *row)
-{
-    enum { NOISE_MS = 1000, SKEW_MAX_MS = 60000 }; /* the plan deals with larger errors */
-    const struct table_comparison c = table_read_comparison(table_core(n->table), row->writer);
-    /* A delayed message makes a clock seem behind, but never ahead. */
-    const int64_t ahead_ms = MAX(c.heard_ahead_ms, c.steady_ahead_ms);
-
-    return llabs(ahead_ms) > NOISE_MS && llabs(ahead_ms) < SKEW_MAX_MS ? ahead_ms * 1000 : 0;
-}
 
 static struct pause read_pause_state(const struct node *n, const char *key)
 {
@@ -60,7 +47,6 @@ static struct pause read_pause_state(const struct node *n, const char *key)
     if (table_get(table_core(n->table), TABLE_PAUSE, STR(""), str_of(key), &row) &&
         json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0 &&
         json_int(json_get(json_root(doc), "since_us"), &p.since_us)) {
-        p.local_us = p.since_us - triggers_get_writer_lead_us(n, &row);
         p.is_paused = json_flag(json_root(doc), "paused");
         (void)json_int(json_get(json_root(doc), "despite_us"), &p.despite_us);
     }
@@ -84,9 +70,9 @@ void triggers_load_paused_flags(const struct node *n, struct trigger_entry *x, s
             one.despite_us != 0 &&
             one.despite_us == (whole.is_paused ? whole.since_us : whole.despite_us);
         t->paused = t->paused_by_document || one.is_paused || (whole.is_paused && !is_excepted);
-        t->resumed_us = one.is_paused ? 0 : one.local_us;
-        if (!whole.is_paused && !is_excepted && whole.local_us > t->resumed_us) {
-            t->resumed_us = whole.local_us;
+        t->resumed_us = one.is_paused ? 0 : one.since_us;
+        if (!whole.is_paused && !is_excepted && whole.since_us > t->resumed_us) {
+            t->resumed_us = whole.since_us;
         }
     }
 }
@@ -177,7 +163,7 @@ static void write_pause_state(const struct triggers_one *t, const char *key, boo
     const struct pause whole = read_pause_state(t->node, t->job->name);
     const bool was_paused = t->kind != NULL ? t->common->paused : whole.is_paused;
     struct pause p = { .is_paused = paused,
-                       .since_us = sys_wall_us(),
+                       .since_us = fitness_get_schedule_time_us(t->node),
                        .despite_us = !paused && whole.is_paused ? whole.since_us : 0 };
     struct json_w w;
 

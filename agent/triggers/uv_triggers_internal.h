@@ -132,8 +132,6 @@ void triggers_normalize_schedules(struct job *job);
 
 /* -- uv_pause.c -- */
 
-/* How far is the clock of the row's writer ahead of this node's? */
-int64_t triggers_get_writer_lead_us(const struct node *n, const struct table_row_view *row);
 /* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table, if they
  * were created after after_us. */
 void triggers_load_paused_flags(const struct node *n, struct trigger_entry *x, size_t kind,

@@ -20,7 +20,6 @@ struct entry {
     uint64_t hash;      /* hash of (job, schedule): picks the firing node and the jitter */
     int64_t planned_us; /* the next time; INT64_MAX: none */
     int64_t since_us, resumed_us; /* the schedule's, unless they came from a wrong clock */
-    int64_t applied_us; /* since_us by the clock of the edit, which has counted the earlier times */
     struct trigger_tally tally;
     /* So many times up to skipped_us were skipped. The next firing adds them to tally.paused. */
     uint64_t skipped;
@@ -152,39 +151,11 @@ static bool has_reached_firing_limit(const struct entry *e)
     return e->s->times != 0 && e->tally.fired >= e->s->times;
 }
 
-/* Returns the moment after which the times fire, by this node's clock. */
-static int64_t get_start_us(const struct entry *e)
-{
-    return pick_later_time(e->since_us, e->resumed_us);
-}
-
-/* Adds the times up to until_us that are not counted yet to e->skipped. */
-static void count_skipped_firings(struct entry *e, int64_t until_us)
-{
-    const int64_t after_us =
-        pick_later_time(e->tally.last_us, pick_later_time(e->applied_us, e->skipped_us));
-
-    if (until_us > after_us && !has_reached_firing_limit(e)) {
-        e->skipped += trigger_count_occurrences(e->s, e->zone, after_us, until_us);
-        e->skipped_us = until_us;
-    }
-}
-
-/* Were the schedule's last times skipped? No firing will add them to the tally, and a node with
- * another clock may see other times. */
-static bool has_final_skips(struct entry *e)
-{
-    if (e->planned_us != INT64_MAX || e->s->common.paused) {
-        return false;
-    }
-    count_skipped_firings(e, get_start_us(e));
-    return e->skipped != 0;
-}
-
 /* Plans the schedule's first time that is neither counted nor skipped. */
 static void plan_next_firing(struct trigger_plan *p, struct entry *e)
 {
-    const int64_t after_us = pick_later_time(e->tally.last_us, get_start_us(e));
+    const int64_t after_us =
+        pick_later_time(e->tally.last_us, pick_later_time(e->since_us, e->resumed_us));
     int64_t next;
 
     e->planned_us = INT64_MAX;
@@ -192,13 +163,9 @@ static void plan_next_firing(struct trigger_plan *p, struct entry *e)
         trigger_find_next_occurrence(e->s, e->zone, after_us, &next)) {
         e->planned_us = next;
     }
-    if (e->is_firing) {
-        set_next_check_time(p, e, INT64_MAX);
-    } else if (e->planned_us != INT64_MAX) {
-        set_next_check_time(p, e, compute_due_us(e, e->planned_us));
-    } else {
-        set_next_check_time(p, e, has_final_skips(e) ? p->now_us : INT64_MAX);
-    }
+    set_next_check_time(
+        p, e,
+        e->planned_us == INT64_MAX || e->is_firing ? INT64_MAX : compute_due_us(e, e->planned_us));
 }
 
 /* Is the time so far in the future that it came from a wrong clock? */
@@ -209,8 +176,8 @@ static bool is_too_far_in_future(const struct trigger_plan *p, int64_t at_us)
 
 static void clamp_future_timestamps(struct trigger_plan *p, struct entry *e)
 {
-    int64_t *const times[] = { &e->tally.last_us, &e->since_us,  &e->resumed_us, &e->skipped_us,
-                               &e->backlog_us,    &e->failed_us, &e->applied_us };
+    int64_t *const times[] = { &e->tally.last_us, &e->since_us,   &e->resumed_us,
+                               &e->skipped_us,    &e->backlog_us, &e->failed_us };
 
     for (size_t i = 0; i < ARRAY_LEN(times); i++) {
         *times[i] = is_too_far_in_future(p, *times[i]) ? p->now_us : *times[i];
@@ -232,6 +199,18 @@ void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t wait
         for (size_t i = 0; i < j->n; i++) {
             clamp_future_timestamps(p, &j->entries[i]);
         }
+    }
+}
+
+/* Adds the times up to until_us that are not counted yet to e->skipped. */
+static void count_skipped_firings(struct entry *e, int64_t until_us)
+{
+    const int64_t after_us =
+        pick_later_time(e->tally.last_us, pick_later_time(e->since_us, e->skipped_us));
+
+    if (until_us > after_us && !has_reached_firing_limit(e)) {
+        e->skipped += trigger_count_occurrences(e->s, e->zone, after_us, until_us);
+        e->skipped_us = until_us;
     }
 }
 
@@ -392,7 +371,7 @@ static void count_firing(const struct trigger_plan *p, struct entry *e,
     const uint64_t times = f->missed != 0 ? f->missed : 1;
     struct trigger_tally *t = &e->tally;
 
-    count_skipped_firings(e, get_start_us(e));
+    count_skipped_firings(e, e->resumed_us);
     t->paused += f->last_us > e->s->since_us ? count_firings_skipped_by_edits(t, e->s) : 0;
     /* If a pause came while the firing was in flight, its times are counted again later. */
     t->paused += f->first_us > e->skipped_us ? e->skipped : 0;
@@ -448,20 +427,13 @@ const struct trigger_tally *trigger_plan_finish_firing(struct trigger_plan *p,
     if (is_news) {
         count_firing(p, e, f, outcome);
     }
-    const bool is_final = !is_news && is_schedule_owned_locally(p, e) && has_final_skips(e);
-    if (is_final) {
-        e->tally.paused += e->skipped + count_firings_skipped_by_edits(&e->tally, e->s);
-        e->tally.last_us =
-            trigger_find_nth_last_occurrence(e->s, e->zone, e->applied_us, e->skipped_us, 0);
-        e->skipped = 0;
-    }
     e->is_firing = false;
     plan_next_firing(p, e);
     if (outcome == TRIGGER_ABANDONED && e->planned_us != INT64_MAX &&
         compute_due_us(e, e->planned_us) <= p->now_us) {
         set_next_check_time(p, e, add_ms_saturating(p->now_us, TRIGGER_PLAN_RECHECK_MS));
     }
-    return is_news || was_skipped || is_final ? &e->tally : NULL;
+    return is_news || was_skipped ? &e->tally : NULL;
 }
 
 const struct trigger_tally *trigger_plan_count_adopted_run(struct trigger_plan *p, struct str job,
@@ -505,7 +477,6 @@ const struct trigger_tally *trigger_plan_merge_firing_counts(struct trigger_plan
     const uint64_t fired = tally->fired > e->tally.fired ? tally->fired : e->tally.fired;
     if (is_too_far_in_future(p, tally->last_us)) {
         e->since_us = e->tally.last_us == 0 ? p->now_us : e->since_us;
-        e->applied_us = e->since_us;
     } else if (are_firing_counts_newer(tally, &e->tally)) {
         e->tally = *tally;
         e->skipped = 0;
@@ -534,14 +505,9 @@ static void init_planned_schedule(const struct trigger_plan *p, struct plan_job 
     } else {
         e->since_us = p->now_us;
     }
-    const int64_t since_us = s->since_us - s->since_ahead_us;
-    if (!is_too_far_in_future(p, since_us)) {
-        e->since_us = old != NULL ? pick_later_time(e->since_us, since_us) : since_us;
+    if (!is_too_far_in_future(p, s->since_us)) {
+        e->since_us = old != NULL ? pick_later_time(e->since_us, s->since_us) : s->since_us;
     }
-    /* A new schedule has no earlier times. */
-    const bool is_edited =
-        s->since_us != s->common.created_us && !is_too_far_in_future(p, since_us);
-    e->applied_us = is_edited ? s->since_us : e->since_us;
     e->resumed_us =
         is_too_far_in_future(p, s->common.resumed_us) ? p->now_us : s->common.resumed_us;
     e->skipped = 0;
@@ -608,7 +574,7 @@ struct trigger_tally trigger_plan_get_firing_counts(struct trigger_plan *p, stru
     struct trigger_tally tally = { .last_us = 0 };
 
     if (e != NULL) {
-        count_skipped_firings(e, e->s->common.paused ? p->now_us : get_start_us(e));
+        count_skipped_firings(e, e->s->common.paused ? p->now_us : e->resumed_us);
         tally = e->tally;
         tally.paused += e->skipped + count_firings_skipped_by_edits(&e->tally, e->s);
     }

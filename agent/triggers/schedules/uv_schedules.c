@@ -417,17 +417,9 @@ uint64_t triggers_count_past_occurrences(const struct node *n, const char *job,
 static void plan_job_schedules(struct triggers_schedules *t, const struct trigger_entry *x)
 {
     const struct trigger_zone *zones[TRIGGER_PER_JOB_MAX];
-    struct trigger_set *set = x->set;
-    struct table_row_view row;
-    const bool has_row =
-        table_get(table_core(t->planner.node->table), TABLE_JOB, STR(""), str_of(x->name), &row);
 
-    for (size_t i = 0; i < set->schedules_len; i++) {
-        struct trigger_schedule *s = &set->schedules[i];
-        zones[i] = triggers_find_zone_or_utc(x->name, s->zone);
-        if (has_row && s->since_us == x->updated_us) {
-            s->since_ahead_us = triggers_get_writer_lead_us(t->planner.node, &row);
-        }
+    for (size_t i = 0; i < x->set->schedules_len; i++) {
+        zones[i] = triggers_find_zone_or_utc(x->name, x->set->schedules[i].zone);
     }
     if (triggers_plan_job_schedules(&t->planner, str_of(x->name), x->set, zones) != 0) {
         log_error("the schedules of job '%s' will not fire: there are too many schedules", x->name);
