@@ -506,13 +506,6 @@ static uint16_t lacks_of(const struct sandbox_result *r, const struct telemetry_
     return (uint16_t)lacks;
 }
 
-static uint8_t hits_of(const struct sandbox_result *r)
-{
-    const uint8_t hits = r->hits & (RUN_HIT_PIDS | RUN_HIT_DISK | RUN_HIT_FILES | RUN_HIT_SHM);
-
-    return (r->hits & SANDBOX_HIT_REFUSED) != 0 && r->exit_code != 0 ? hits | RUN_HIT_DISK : hits;
-}
-
 static void usage_of(const struct sandbox_result *r, const struct telemetry_totals *t,
                      struct run_usage *u)
 {
@@ -522,7 +515,7 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
         [TELEMETRY_PEAK_SAMPLED] = RUN_PEAK_SAMPLED,
     };
 
-    u->hits = hits_of(r);
+    u->hits = r->hits & (RUN_HIT_PIDS | RUN_HIT_DISK | RUN_HIT_FILES | RUN_HIT_SHM);
     u->caches = r->caches;
     u->counts[RUN_DISK_PEAK_BYTES] = r->disk_peak_bytes;
     u->counts[RUN_DISK_PEAK_FILES] = r->disk_peak_files;

@@ -125,11 +125,9 @@ void spec_data_env(const struct spec_input *in, struct buf *out);
  */
 bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s);
 /* For a disk that nobody declared: returns true if the attempt has filled it. Many programs ignore
- * a failed write, so an exit with 0 then becomes a failure, whose detail points into dst.
- * If the attempt has only come near the limit, or was refused a fallocate(), an exit with 0 stays
- * and gets RUN_HIT_DISK: the run's owner then decides (job_core_judge_disk()). */
-bool spec_judge_full_disk(const struct run *run, bool was_refused, bool may_grow,
-                          struct job_result *r, char dst[ERR_TEXT_MAX]);
+ * a failed write, so an exit with 0 then becomes a failure, whose detail points into dst. */
+bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
+                            char dst[ERR_TEXT_MAX]);
 struct spec_data_end {
     uint64_t in_memory_max; /* disks up to this size are a tmpfs, and so count as memory */
     uint64_t shared_bytes;  /* what the kernel counted in the run's tmpfs and shared memory */

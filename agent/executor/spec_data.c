@@ -24,6 +24,10 @@ void spec_data_make(const struct spec_input *in, struct sandbox_spec *s)
     } else if (l->on_disk && l->disk_bytes / NEEDS_DISK_BYTES_A_FILE > l->disk_inodes) {
         l->disk_inodes = l->disk_bytes / NEEDS_DISK_BYTES_A_FILE;
     }
+    if (l->disk_bytes >= SANDBOX_DISK_SAMPLED_BYTES &&
+        (in->run->limits.disk_learned || spec_disk_is_unsaid(&in->job->limits, in->settings))) {
+        l->disk_bytes += SANDBOX_DISK_MARGIN_BYTES;
+    }
 }
 
 bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s)
@@ -162,19 +166,9 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
     }
 }
 
-/* Is a sampled peak so near the disk's size that the disk may have been full between two samples?
- */
-static bool is_nearly_full(uint64_t peak, uint64_t size)
+bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
+                            char dst[ERR_TEXT_MAX])
 {
-    const uint64_t margin_max = 16 << 20;
-
-    return peak + (size / 64 < margin_max ? size / 64 : margin_max) >= size;
-}
-
-bool spec_judge_full_disk(const struct run *run, bool was_refused, bool may_grow,
-                          struct job_result *r, char dst[ERR_TEXT_MAX])
-{
-    const struct run_limits *l = &run->limits;
     const uint64_t peak = r->usage.counts[RUN_DISK_PEAK_BYTES];
     char size[24];
 
@@ -182,14 +176,12 @@ bool spec_judge_full_disk(const struct run *run, bool was_refused, bool may_grow
         r->reason != RUN_REASON_TIMEOUT && r->reason != RUN_REASON_QUOTA) {
         return false;
     }
-    if (l->on_disk ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes) {
+    const bool has_margin = l->disk_bytes >= SANDBOX_DISK_SAMPLED_BYTES;
+    if (l->on_disk && !has_margin ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes) {
         r->usage.hits |= RUN_HIT_DISK;
     }
     if ((r->usage.hits & (RUN_HIT_DISK | RUN_HIT_FILES)) == 0) {
-        const bool is_in_doubt = may_grow && run->policy.retries_asked_max != 0 &&
-                                 (was_refused || is_nearly_full(peak, l->disk_bytes));
-        r->usage.hits |= is_in_doubt ? RUN_HIT_DISK : 0;
-        return is_in_doubt;
+        return false;
     }
     if (r->reason == RUN_REASON_EXIT && r->exit_code == 0) {
         r->reason = RUN_REASON_QUOTA;

@@ -260,12 +260,14 @@ bool attempt_end_disk(const struct attempt *a, uint64_t shared_bytes, uint8_t hi
                            n->settings.routing.policy == SETTINGS_POLICY_LEARNED,
     };
     spec_data_explain(&a->run.limits, &end, r, detail);
-    const bool may_grow = may_have_disk(a) && !is_install(a);
-    const bool is_cut =
-        attempt_is_disk_unsaid(a) &&
-        spec_judge_full_disk(&a->run, (hits & SANDBOX_HIT_REFUSED) != 0, may_grow, r, detail);
-    r->disk_learned =
-        a->run.limits.disk_learned || (r->files_killed && may_learn) || (is_cut && may_grow);
+    bool is_cut = attempt_is_disk_unsaid(a) && spec_fail_on_full_disk(&a->run.limits, r, detail);
+    /* A program that succeeds after a refused fallocate() has done without it. */
+    if ((hits & SANDBOX_HIT_REFUSED) != 0) {
+        r->usage.hits |= RUN_HIT_DISK;
+        is_cut |= attempt_is_disk_unsaid(a) && r->exit_code != 0;
+    }
+    r->disk_learned = a->run.limits.disk_learned || (r->files_killed && may_learn) ||
+                      (is_cut && may_have_disk(a) && !is_install(a));
     r->disk_bytes = capacity_disk_of(&a->run.limits);
     return is_cut;
 }

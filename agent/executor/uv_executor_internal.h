@@ -338,7 +338,8 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
 /* Returns true if nobody has declared the size of the attempt's disk. */
 bool attempt_is_disk_unsaid(const struct attempt *a);
 /* Adds the attempt's disk to its result. Returns true if it has filled a disk that nobody declared,
- * or may have. `hits` are the sandbox's. r->detail may point into `detail` afterwards. */
+ * and *r is then no success. `hits` are the sandbox's. r->detail may point into `detail`
+ * afterwards. */
 bool attempt_end_disk(const struct attempt *a, uint64_t shared_bytes, uint8_t hits,
                       struct job_result *r, char detail[ERR_TEXT_MAX]);
 /* Adds the attempt's disk and devices to its result, and learns from them. r->detail may point into

@@ -345,11 +345,11 @@ static uint8_t cache_of(const struct route_totals *known)
     return use.class == ROUTE_CACHE_POLLUTER ? RUN_CACHE_POLLUTER : RUN_CACHE_DEFAULT;
 }
 
-static void size_disk(const struct node *n, struct run *run, bool needs_disk, uint64_t bytes)
+void learn_size_disk(const struct node *n, struct run *run, uint64_t bytes)
 {
     struct run_limits *l = &run->limits;
 
-    if (needs_disk && (l->disk_learned || spec_disk_is_unsaid(l, &n->settings))) {
+    if (l->disk_learned || spec_disk_is_unsaid(l, &n->settings)) {
         l->disk_learned = 1;
         bytes = bytes < executor_get_disk_max(n) ? bytes : executor_get_disk_max(n);
         if (bytes > l->disk_bytes && !executor_has_disk_quota(n, run->job)) {
@@ -392,7 +392,9 @@ void learn_size(struct node *n, struct run *run)
     if (cpus != 0 && (run->limits.cores_milli == 0 || run->limits.cores_milli > cpus)) {
         run->limits.cores_milli = (uint32_t)cpus;
     }
-    size_disk(n, run, size.needs_disk && !ask.one_off, size.disk_bytes);
+    if (size.needs_disk && !ask.one_off) {
+        learn_size_disk(n, run, size.disk_bytes);
+    }
     run->limits.memory_reserve_bytes =
         size.reserve_bytes < size.limit_bytes ? size.reserve_bytes : 0;
     if (ask.fixed_bytes != 0) {

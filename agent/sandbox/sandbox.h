@@ -600,8 +600,11 @@ int sandbox_cgroup_try(const struct settings *s, struct err *e);
  * server (sys_agent_filter.c). Needs no_new_privs. -Exxx: not confined. */
 int sandbox_agent_confine(struct err *e);
 
-enum { SANDBOX_DISK_SAMPLED_BYTES = 256 << 20 }; /* a smaller disk is sampled only each second */
-/* After a worker's run of this length the agent reads the disk, for the run's record. */
-enum { SANDBOX_SAMPLED_RUN_US = 20 * 1000 };
+enum {
+    SANDBOX_DISK_SAMPLED_BYTES = 256 << 20, /* a smaller disk is sampled only each second */
+    /* A sampled disk that nobody declared is so much larger than its limit. A program may fill its
+     * disk and delete the file between two samples, but one of them finds it above the limit. */
+    SANDBOX_DISK_MARGIN_BYTES = 16 << 20,
+};
 
 #endif

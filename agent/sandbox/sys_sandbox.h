@@ -417,19 +417,19 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
  * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
 void sandbox_hits_check(const struct sandbox_spec *spec, struct sandbox_result *r, bool hits);
 /* Updates r's disk peaks, and returns the microseconds until the next call is due. With
- * `guards_disk` it also flags a full disk. */
+ * `guards_disk` it also flags a full disk, and records the peaks in the file `exit`. */
 uint64_t sandbox_hits_sample_disk(const struct sandbox_job *job, struct sandbox_result *r);
 /* Answers the call that waits at job->listener, and may set SANDBOX_HIT_REFUSED. */
 void sandbox_fallocate_serve(const struct sandbox_job *job, struct sandbox_result *r);
-/* For a worker's init: records r's disk peaks and SANDBOX_HIT_REFUSED in the file `exit`. */
-void sandbox_hits_note_disk(const struct sandbox_job *job, const struct sandbox_result *r);
+/* For a worker's init: records in the file `exit` that a fallocate() does not fit. */
+void sandbox_hits_note_refusal(const struct sandbox_job *job);
 /* For a worker's init. After sandbox_hits_watch_log(), each write to the log raises SIGIO if the
  * worker has a cache. sandbox_hits_note_full_cache() then updates r's fullest cache, and records
  * in the file `exit` when a cache was last full. */
 void sandbox_hits_watch_log(const struct sandbox_job *job);
 void sandbox_hits_note_full_cache(const struct sandbox_job *job, struct sandbox_result *r);
-/* For the launcher: adds to *f what init has recorded of the disk, and of a full cache since
- * since_mono_us. */
+/* For the launcher: adds to *f what init has recorded of the disk's peaks, and of a refusal or a
+ * full cache since since_mono_us. */
 void sandbox_hits_recall(int run_dir, uint64_t since_mono_us, struct sandbox_fullness *f);
 /* What the processes do that have outlived the job's own. A reader is a process whose stdin is a
  * pipe. Here it counts only if that pipe is closed, and no server has it too. */

@@ -13,7 +13,9 @@
 
 enum {
     ANSWER_US = 1000 * 1000, /* how long an answered run waits for the launcher */
-    /* Less than SANDBOX_SAMPLED_RUN_US, because a learned disk's peak sizes the job's next disk. */
+    /* After a run of this length the disk is read, so that the record has the run's peak. The limit
+     * is lower on a learned disk, because the peak sizes the job's next disk. */
+    SAMPLED_RUN_US = 20 * 1000,
     SAMPLED_LEARNED_RUN_US = 1000,
 };
 
@@ -33,8 +35,7 @@ static bool needs_disk_sample(const struct invocation *v)
 {
     const struct executor_worker *w = v->worker;
     const uint64_t now = v->result.ended_mono_us;
-    const uint64_t long_us =
-        w->limits.disk_learned ? SAMPLED_LEARNED_RUN_US : SANDBOX_SAMPLED_RUN_US;
+    const uint64_t long_us = w->limits.disk_learned ? SAMPLED_LEARNED_RUN_US : SAMPLED_RUN_US;
 
     return v->is_disk_unsaid &&
            (now >= w->fill.disk_safe_us || now - v->result.started_mono_us >= long_us);
@@ -79,8 +80,7 @@ static void note_disk(struct executor_worker *w, const struct sandbox_fullness *
         v->result.disk_peak_bytes = MAX(v->result.disk_peak_bytes, f->disk_bytes);
         v->result.disk_peak_files = MAX(v->result.disk_peak_files, f->disk_files);
         if (v->is_disk_unsaid) {
-            v->result.hits |=
-                f->hits & (SANDBOX_HIT_DISK | SANDBOX_HIT_FILES | SANDBOX_HIT_REFUSED);
+            v->result.hits |= f->hits & (SANDBOX_HIT_DISK | SANDBOX_HIT_FILES);
         }
     }
 }

@@ -196,12 +196,8 @@ static enum run_reason reason_of(const struct job_entry *e, const struct run *r,
 
 /* Ends the attempt, then retries or finishes the run. r is the entry's unpacked record. */
 void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *r,
-                           const struct job_result *reported)
+                           const struct job_result *res)
 {
-    struct job_result judged = *reported;
-    const struct job_result *res = &judged;
-
-    job_core_judge_disk(e, r, &judged);
     enum run_reason why = reason_of(e, r, res);
 
     if (!is_phase(e, JOB_PH_RUNNING) &&

@@ -50,31 +50,12 @@ bool job_result_needs_disk(const struct job_result *r)
             r->reason == RUN_REASON_QUOTA || (r->reason == RUN_REASON_EXIT && r->exit_code != 0));
 }
 
-static bool has_larger_disk(const struct job_entry *e, const struct run *r)
-{
-    return !e->has_largest_disk && r->attempt <= r->retries + DISK_TRIES_MAX;
-}
-
 /* Has the attempt filled a disk which nobody declared, and could the next one get a larger disk? */
 static bool may_grow_disk(const struct job_entry *e, const struct run *r,
                           const struct job_result *res)
 {
-    return job_result_needs_disk(res) && r->reason == res->reason && has_larger_disk(e, r);
-}
-
-void job_core_judge_disk(const struct job_entry *e, const struct run *r, struct job_result *res)
-{
-    if (res->reason != RUN_REASON_EXIT || res->exit_code != 0 || !res->disk_learned ||
-        (res->usage.hits & RUN_HIT_DISK) == 0) {
-        return;
-    }
-    if (r->policy.retries_asked_max != 0 && has_larger_disk(e, r)) {
-        res->reason = RUN_REASON_QUOTA;
-        res->exit_code = -1;
-        res->detail = "it exited with 0, but may have lacked disk space";
-    } else {
-        res->usage.hits &= (uint8_t)~RUN_HIT_DISK;
-    }
+    return job_result_needs_disk(res) && r->reason == res->reason && !e->has_largest_disk &&
+           r->attempt <= r->retries + DISK_TRIES_MAX;
 }
 
 void job_core_size_again(const struct job_entry *e, const struct run *former,

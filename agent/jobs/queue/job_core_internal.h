@@ -264,7 +264,7 @@ bool job_core_has_room(const struct job_core *c);
 void job_core_leave_active(struct job_core *c, struct job_entry *e);
 void job_core_answer(struct job_core *c, struct job_entry *e, int status, const struct run *r);
 void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *r,
-                           const struct job_result *reported);
+                           const struct job_result *res);
 void job_core_held(struct job_core *c, const struct job_event *ev);
 void job_core_abandon_waiting_run(struct job_core *c, const struct job_event *ev);
 uint64_t job_core_store(struct job_core *c, const struct job_entry *e, const struct run *r,
@@ -352,9 +352,6 @@ void job_core_wake(struct job_core *c);
 void job_core_wake_queue(struct job_core *c, struct job_queue *q);
 void job_core_dispatch(struct job_core *c);
 
-/* An exit with 0 that may have lacked disk space becomes a failure, but only if the run can be
- * repeated with a larger disk. */
-void job_core_judge_disk(const struct job_entry *e, const struct run *r, struct job_result *res);
 /* job_core_again() decides whether an ended attempt is retried, and whether that uses up a retry
  * (job_core_again.c). If the retry budget forbids it, r->detail says so. */
 enum job_again { JOB_AGAIN_NO, JOB_AGAIN_RETRY, JOB_AGAIN_FREE };

@@ -32,7 +32,8 @@ struct request {
     struct supply_wait programs;
     uint64_t programs_until_ms;
     bool is_repeat;
-    uint32_t incarnation; /* of the run that is repeated */
+    uint32_t incarnation;        /* of the run that is repeated */
+    uint64_t learned_disk_bytes; /* that run's, or 0 */
     bool replayed;
     bool key_reused;
     bool is_pull_error;         /* see struct answer_error */

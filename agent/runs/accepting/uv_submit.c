@@ -245,6 +245,9 @@ static void await_image_inspection(struct request *r)
 static void continue_submit_with_image(struct request *r)
 {
     learn_size(r->node, &r->run);
+    if (r->learned_disk_bytes != 0) {
+        learn_size_disk(r->node, &r->run, r->learned_disk_bytes);
+    }
     runs_quota_cap_learned_memory(r->node, &r->run);
     await_image_inspection(r);
 }
@@ -816,6 +819,7 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
 
     r->is_repeat = true;
     r->incarnation = earlier->incarnation;
+    r->learned_disk_bytes = earlier->limits.disk_learned ? earlier->limits.disk_bytes : 0;
     memcpy(r->profile, earlier->profile, sizeof r->profile);
     REQUIRE(str_copy(r->spool_name, sizeof r->spool_name, s->spool_name) == 0);
     if (s->debug != RUN_DEBUG_NONE) {

@@ -76,13 +76,9 @@ void sandbox_fallocate_serve(const struct sandbox_job *job, struct sandbox_resul
         return; /* a signal has interrupted the call */
     }
     const enum fit fit = judge_fit(&call);
-    if (fit != FITS && (r->hits & SANDBOX_HIT_REFUSED) == 0) {
-        r->hits |= SANDBOX_HIT_REFUSED;
-        if (job->spec.guards_disk) {
-            sandbox_hits_note_disk(job, r);
-            sys_sleep_ms(SANDBOX_SAMPLED_RUN_US /
-                         1000); /* or the agent would not ask for the note */
-        }
+    r->hits |= fit != FITS ? SANDBOX_HIT_REFUSED : 0;
+    if (fit != FITS && sandbox_door_is_workers(job->spec.door)) {
+        sandbox_hits_note_refusal(job);
     }
     struct seccomp_notif_resp answer = {
         .id = call.id,

@@ -8,6 +8,7 @@
  * full cache, which the launcher reads after a run. */
 #include <fcntl.h>
 #include <linux/magic.h>
+#include <stddef.h>
 #include <stdio.h>
 #include <sys/param.h>
 #include <sys/vfs.h>
@@ -22,7 +23,7 @@ struct full_cache_note {
 
 struct disk_note {
     uint64_t peak_bytes, peak_files;
-    uint64_t hits;
+    uint64_t refused_mono_us; /* the last fallocate() that did not fit; 0: none */
 };
 
 /* The notes' places in the file `exit`, between the progress and the response (sys_notes.c). */
@@ -129,12 +130,27 @@ static uint8_t disk_hits_of(const struct statfs *s, bool on_disk)
     return hits_of(s, SANDBOX_HIT_DISK) | (on_disk && is_ext4_full(s) ? SANDBOX_HIT_DISK : 0);
 }
 
-void sandbox_hits_note_disk(const struct sandbox_job *job, const struct sandbox_result *r)
+void sandbox_hits_note_refusal(const struct sandbox_job *job)
 {
-    const struct disk_note note = { r->disk_peak_bytes, r->disk_peak_files,
-                                    r->hits & SANDBOX_HIT_REFUSED };
+    const uint64_t now_us = sys_mono_us();
 
-    (void)sys_pwrite_full(job->fd[SPAWN_FD_EXIT], &note, sizeof note, DISK_NOTE_AT);
+    (void)sys_pwrite_full(job->fd[SPAWN_FD_EXIT], &now_us, sizeof now_us,
+                          DISK_NOTE_AT + offsetof(struct disk_note, refused_mono_us));
+}
+
+static void guard_disk(const struct sandbox_job *job, const struct statfs *s,
+                       struct sandbox_result *r)
+{
+    const struct disk_note note = { r->disk_peak_bytes, r->disk_peak_files, 0 };
+    const uint64_t size = job->spec.limits.disk_bytes;
+
+    (void)sys_pwrite_full(job->fd[SPAWN_FD_EXIT], &note,
+                          offsetof(struct disk_note, refused_mono_us), DISK_NOTE_AT);
+    r->hits |= disk_hits_of(s, job->spec.limits.on_disk);
+    if (size >= SANDBOX_DISK_SAMPLED_BYTES &&
+        r->disk_peak_bytes + SANDBOX_DISK_MARGIN_BYTES >= size) {
+        r->hits |= SANDBOX_HIT_DISK;
+    }
 }
 
 uint64_t sandbox_hits_sample_disk(const struct sandbox_job *job, struct sandbox_result *r)
@@ -142,11 +158,9 @@ uint64_t sandbox_hits_sample_disk(const struct sandbox_job *job, struct sandbox_
     const uint64_t peaks_before = r->disk_peak_bytes + r->disk_peak_files;
     struct statfs s = {};
 
-    if (read_root(r, &s) && job->spec.guards_disk) {
-        r->hits |= disk_hits_of(&s, job->spec.limits.on_disk);
-        if (r->disk_peak_bytes + r->disk_peak_files != peaks_before) {
-            sandbox_hits_note_disk(job, r);
-        }
+    if (read_root(r, &s) && job->spec.guards_disk &&
+        r->disk_peak_bytes + r->disk_peak_files != peaks_before) {
+        guard_disk(job, &s, r);
     }
     return compute_pause_us(&s, r->disk_peak_bytes);
 }
@@ -181,16 +195,16 @@ void sandbox_hits_recall(int run_dir, uint64_t since_mono_us, struct sandbox_ful
 {
     AUTO_FD int fd = openat(run_dir, "exit", O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
     struct full_cache_note cache;
-    struct disk_note disk;
+    struct disk_note disk = {};
 
     if (sys_pread_full(fd, &cache, sizeof cache, NOTE_AT) == (ssize_t)sizeof cache &&
         cache.mono_us > since_mono_us) {
         f->fullest_cache = (struct sandbox_cache_fill){ (uint8_t)cache.mount, 100 };
     }
-    if (sys_pread_full(fd, &disk, sizeof disk, DISK_NOTE_AT) == (ssize_t)sizeof disk) {
+    if (sys_pread_full(fd, &disk, sizeof disk, DISK_NOTE_AT) > 0) {
         f->disk_bytes = MAX(f->disk_bytes, disk.peak_bytes);
         f->disk_files = MAX(f->disk_files, disk.peak_files);
-        f->hits |= (uint8_t)disk.hits;
+        f->hits |= disk.refused_mono_us > since_mono_us ? SANDBOX_HIT_REFUSED : 0;
     }
 }
 

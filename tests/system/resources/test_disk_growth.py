@@ -66,10 +66,9 @@ def test_small_runs_do_not_wait_for_the_disk_of_one_large_run(node):
     node.cli("cancel", *ids)
 
 
-@pytest.mark.parametrize("ignores", ["", "; true"])
 @pytest.mark.parametrize("mounts", [[], [{"cache": "c", "at": "/c", "size": "16MiB"}]])
-def test_a_program_that_preallocates_gets_its_disk(node, ignores, mounts):
-    put_job(node, "big", shell("fallocate -l 20M /tmp/f 2> /dev/null" + ignores, mounts=mounts))
+def test_a_program_that_preallocates_gets_its_disk(node, mounts):
+    put_job(node, "big", shell("fallocate -l 20M /tmp/f 2> /dev/null", mounts=mounts))
     assert summarize(run(node, "big", 0)) == ("succeeded", 2, 32)
 
 
@@ -82,26 +81,32 @@ def test_a_lack_of_space_elsewhere_repeats_no_run(node, script):
     assert summarize(ended) == ("failed", 1, 8) and not ended["resources"].get("limits_hit")
 
 
-def test_a_program_may_do_without_a_preallocation_that_no_disk_has_room_for(node):
-    put_job(node, "tries", shell("fallocate -l 1000M /tmp/f || echo without"))
-    ended = run(node, "tries", 0)
-    assert ended["state"] == "succeeded" and output(node, ended["id"]) == b"without\n"
+def test_a_program_that_does_without_its_preallocation_runs_once(node):
+    put_job(node, "tries", shell(FILL + "fallocate -l 1000M /tmp/f || fill > /tmp/f"))
+    assert summarize(run(node, "tries", 1)) == ("succeeded", 1, 8)
+    assert summarize(run(node, "tries", 10)) == ("succeeded", 2, 32)  # ext4 has kept no blocks
 
 
-@pytest.mark.parametrize("disk, expected", [("0", (1, 8)), ("400MiB", (2, 32))])
-def test_a_run_that_nearly_fills_its_disk_is_repeated_only_with_more(node_with_image, disk,
-                                                                     expected):
-    node = node_with_image(**{**SMALL, "node__disk": disk})
-    put_job(node, "near", shell("dd if=/dev/zero of=/tmp/f bs=1k count=8100"))
-    ended = run(node, "near", 0)
-    assert summarize(ended) == ("succeeded", *expected) and not ended["resources"].get("limits_hit")
+@pytest.mark.parametrize("disk", ["0", "2GiB"])
+def test_a_run_that_nearly_fills_its_disk_runs_once(node_with_image, disk):
+    node = node_with_image(sandbox__disk_bytes="256MiB", node__disk=disk)
+    put_job(node, "near", shell(FILL + "fill > /tmp/f; sleep 0.1"))
+    ended = run(node, "near", 255)
+    assert summarize(ended) == ("succeeded", 1, 256) and not ended["resources"].get("limits_hit")
+
+
+def test_a_debug_run_has_the_disk_that_its_run_had_grown_to(node):
+    put_job(node, "fails", shell(FILL + "fill > /tmp/f; exit 3"))
+    ended = run(node, "fails", 20)
+    assert summarize(ended) == ("failed", 2, 32)
+    node.cli("debug", ended["id"], "--", "fallocate", "-l", "20M", "/tmp/f")
 
 
 def test_a_disk_that_is_full_only_for_a_moment_is_seen(node_with_image):
     node = node_with_image(sandbox__disk_bytes="256MiB", node__disk="2GiB")
     put_job(node, "quick", shell(
         FILL + "sleep 0.3; exec 3> /tmp/f; rm /tmp/f; fill >&3 2> /dev/null; exec 3>&-"))
-    assert summarize(run(node, "quick", 260)) == ("succeeded", 2, 1024)
+    assert summarize(run(node, "quick", 300)) == ("succeeded", 2, 1024)
 
 
 def test_a_run_without_retries_fails_and_still_teaches(node):

@@ -46,11 +46,11 @@ def test_a_worker_that_fills_the_disk_while_it_starts_gets_more(node):
     assert summarize(Job(node, init={"fill": 20}).call()) == ("succeeded", 2, 32)
 
 
-@pytest.mark.parametrize("orders", [{}, {"careless": True}], ids=["fails", "goes-on"])
-def test_a_run_that_preallocates_gets_a_worker_with_more(node, orders):
+def test_a_run_that_fails_to_preallocate_gets_a_worker_with_more(node):
     j = Job(node)
-    j.call()
-    assert summarize(j.call(preallocate=20, **orders)) == ("succeeded", 2, 32)
+    assert summarize(j.call(preallocate=20, careless=True)) == ("succeeded", 1, 8)
+    assert summarize(j.call(throw="for another reason")) == ("failed", 1, 8)
+    assert summarize(j.call(preallocate=20)) == ("succeeded", 2, 32)
 
 
 def test_a_worker_that_preallocates_while_it_starts_gets_more(node):
@@ -61,11 +61,12 @@ def test_a_run_that_only_quotes_a_full_disk_is_not_repeated(node):
     assert summarize(Job(node).call(throw="No space left on device")) == ("failed", 1, 8)
 
 
-def test_a_worker_may_nearly_fill_a_disk_that_cannot_grow(make_node):
-    j = Job(make_node(sandbox__disk_bytes="256MiB", node__disk="0"), memory="1GiB",
+@pytest.mark.parametrize("disk", ["0", "2GiB"])
+def test_a_worker_may_nearly_fill_its_disk(make_node, disk):
+    j = Job(make_node(sandbox__disk_bytes="256MiB", node__disk=disk), memory="1GiB",
             init={"fill": 253})
     runs = [j.call(sleep=0.3) for _ in range(2)]
-    assert {summarize(run)[:2] for run in runs} == {("succeeded", 1)}
+    assert {summarize(run) for run in runs} == {("succeeded", 1, 256)}
     assert runs[0].worker == runs[1].worker
 
 
@@ -95,17 +96,17 @@ def large_node(make_node):
 def test_a_disk_that_is_full_only_for_a_moment_is_seen(large_node):
     j = Job(large_node, memory="1GiB")
     j.call()
-    assert summarize(j.call(fill=260, tidy="go on")) == ("succeeded", 2, 1024)
+    assert summarize(j.call(fill=300, tidy="go on")) == ("succeeded", 2, 1024)
 
 
 def test_a_worker_does_not_serve_what_was_cut_while_it_started(large_node):
-    j = Job(large_node, memory="1GiB", init={"fill": 260, "tidy": "go on"})
+    j = Job(large_node, memory="1GiB", init={"fill": 300, "tidy": "go on"})
     assert summarize(j.call()) == ("succeeded", 2, 1024)
 
 
 def test_a_worker_does_not_serve_what_was_cut_between_its_runs(large_node):
     j = Job(large_node, memory="1GiB")
-    worker = j.call(later={"fill": 260, "tidy": "go on"}).worker
+    worker = j.call(later={"fill": 300, "tidy": "go on"}).worker
     wait_until("the worker's thread pauses", lambda: faults.pausing([large_node]))
     faults.go_on([large_node])
     wait_until("the worker has ended", lambda: worker not in [w["id"] for w in j.workers()])
