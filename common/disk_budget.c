@@ -1,5 +1,7 @@
 #include "common/disk_budget.h"
 
+#include "common/num.h"
+
 enum {
     MARGIN_PART = 32,
     MARGIN_MAX = 256 << 20,
@@ -7,18 +9,13 @@ enum {
     HISTORY_MIN = 1 << 20,
 };
 
-static uint64_t subtract(uint64_t a, uint64_t b)
-{
-    return a > b ? a - b : 0;
-}
-
 uint64_t disk_budget_compute_room(struct disk_budget b)
 {
     const uint64_t part = b.total_bytes / MARGIN_PART;
 
     return b.total_bytes == 0 ? UINT64_MAX
-                              : subtract(subtract(b.free_bytes, b.min_free_bytes),
-                                         part < MARGIN_MAX ? part : MARGIN_MAX);
+                              : num_minus(num_minus(b.free_bytes, b.min_free_bytes),
+                                          part < MARGIN_MAX ? part : MARGIN_MAX);
 }
 
 uint64_t disk_budget_compute_largest_room(struct disk_budget b)
@@ -30,7 +27,7 @@ uint64_t disk_budget_compute_largest_room(struct disk_budget b)
 uint64_t disk_budget_compute_growth(struct disk_budget b, uint64_t held)
 {
     const uint64_t room = disk_budget_compute_room(b);
-    const uint64_t small = subtract(b.free_bytes / SMALL_PART, held);
+    const uint64_t small = num_minus(b.free_bytes / SMALL_PART, held);
 
     return room > small ? room : small;
 }

@@ -3,6 +3,7 @@
 
 #include "common/http1.h"
 #include "common/mem.h"
+#include "common/num.h"
 
 /* What "&limit=1000&after=ID" can add to a target. */
 enum { TARGET_GROWTH = 64 };
@@ -36,14 +37,9 @@ static void write_target(struct buf *out, struct str target, size_t limit, const
     (void)buf_addf(out, "%climit=%zu", str_find(buf_str(out), '?') < 0 ? '?' : '&', limit);
 }
 
-static size_t choose_smaller(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
-
 void api_shares_write_first_target(struct buf *out, const struct api_shares_args *a, size_t nodes)
 {
-    write_target(out, a->target, choose_smaller(a->limit, a->limit / nodes + 1), "limit");
+    write_target(out, a->target, num_min(a->limit, a->limit / nodes + 1), "limit");
 }
 
 static size_t count_elements(const struct json *page, const char *key)
@@ -84,9 +80,9 @@ static void plan_list(const char *key, const struct api_part *parts, size_t n, s
         const size_t sent = count_elements(parts[i].root, key);
         if (i == first) {
             const size_t expected = sent * extra[i] / ranks[i];
-            extra[i] = choose_smaller(extra[i], expected > sent ? expected : sent);
+            extra[i] = num_min(extra[i], expected > sent ? expected : sent);
         } else {
-            extra[i] = has_all ? 0 : choose_smaller(extra[i], sent);
+            extra[i] = has_all ? 0 : num_min(extra[i], sent);
         }
     }
 }

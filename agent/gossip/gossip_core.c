@@ -4,6 +4,7 @@
 #include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 
 enum {
     GOSSIP_MAGIC = 0x676f7373,
@@ -447,27 +448,22 @@ static void leave_due(struct gossip *g)
 
 /* --- time --- */
 
-static uint64_t soonest(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 uint64_t gossip_deadline_ms(const struct gossip *g)
 {
     const struct heap_node *s = heap_min(&g->suspicions);
-    uint64_t at = soonest(gossip_probes_deadline(g), gossip_pulls_deadline(g));
+    uint64_t at = num_min(gossip_probes_deadline(g), gossip_pulls_deadline(g));
 
     if (g->casts_used > 0 && g->order_len > 0) {
-        at = soonest(at, g->gossip_at);
+        at = num_min(at, g->gossip_at);
     }
     if (s != NULL) {
-        at = soonest(at, s->key);
+        at = num_min(at, s->key);
     }
     if (g->counts[GOSSIP_DEAD] + g->counts[GOSSIP_LEFT] > 0) {
-        at = soonest(at, g->reap_at);
+        at = num_min(at, g->reap_at);
     }
     if (g->leaving && !g->left) {
-        at = soonest(at, g->left_at);
+        at = num_min(at, g->left_at);
     }
     return at;
 }

@@ -7,6 +7,7 @@
 #include "agent/hardware/cdi_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 
 #define NODE_VALUE (CDI_NODE_OF_SLICE - 1)
 
@@ -27,17 +28,10 @@ uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_lookups *looks
     return mark | CDI_NODE_BY_PATH | (map_hash(0, 0, path.p, path.n) & NODE_VALUE);
 }
 
-static int id_order(const void *a, const void *b)
-{
-    uint64_t x = *(const uint64_t *)a;
-    uint64_t y = *(const uint64_t *)b;
-    return x < y ? -1 : x > y;
-}
-
 static bool has(const struct cdi_name *set, uint64_t id)
 {
     return set->nodes_len != 0 &&
-           bsearch(&id, set->nodes, set->nodes_len, sizeof id, id_order) != NULL;
+           bsearch(&id, set->nodes, set->nodes_len, sizeof id, num_order) != NULL;
 }
 
 /* Fills set->nodes with the sorted ids of the deviceNodes in `edits`, a containerEdits object,
@@ -56,7 +50,7 @@ static void collect(struct cdi_name *set, const struct json *edits, const struct
     JSON_EACH (node, list) {
         set->nodes[len++] = hardware_cdi_node_id(node, looks);
     }
-    qsort(set->nodes, len, sizeof *set->nodes, id_order);
+    qsort(set->nodes, len, sizeof *set->nodes, num_order);
     for (size_t i = 0; i < len; i++) {
         uint64_t id = set->nodes[i];
         bool again = set->nodes_len != 0 && set->nodes[set->nodes_len - 1] == id;

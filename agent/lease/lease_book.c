@@ -7,6 +7,7 @@
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 
 /* ---- counters ---- */
 
@@ -72,11 +73,6 @@ static void ref_limit_counters(struct lease *l, const struct lease_line *line,
 
 /* ---- permits ---- */
 
-static uint64_t pick_max(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 static void remove_permit_from_counters(struct lease *l, struct lease_permit *p)
 {
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
@@ -128,12 +124,12 @@ static void merge_reported_usage(struct lease_permit *p)
         p->unstarted = p->unstarted || may_attempt_still_start(e);
         if (!p->ended &&
             (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS)) != 0) {
-            p->held.runs = pick_max(p->held.runs, e->amount.runs);
-            p->held.memory_bytes = pick_max(p->held.memory_bytes, e->amount.memory_bytes);
-            p->held.disk_bytes = pick_max(p->held.disk_bytes, e->amount.disk_bytes);
+            p->held.runs = num_max(p->held.runs, e->amount.runs);
+            p->held.memory_bytes = num_max(p->held.memory_bytes, e->amount.memory_bytes);
+            p->held.disk_bytes = num_max(p->held.disk_bytes, e->amount.disk_bytes);
         }
         for (size_t i = 0; i < LEASE_SCOPES; i++) {
-            p->starts[i].node.key = pick_max(p->starts[i].node.key, e->counts_to_ms[i]);
+            p->starts[i].node.key = num_max(p->starts[i].node.key, e->counts_to_ms[i]);
         }
     }
     for (size_t i = 0; i < LEASE_SCOPES; i++) {
@@ -387,7 +383,7 @@ void lease_prune_absent_member(struct lease *l, struct lease_link *link)
             set_rate_window_end(l, e, 0);
         }
         if ((e->state & LEASE_LINE_ALIVE & ~LEASE_LINE_STARTED) == 0 &&
-            pick_max(e->counts_to_ms[0], e->counts_to_ms[1]) <= l->now_ms) {
+            num_max(e->counts_to_ms[0], e->counts_to_ms[1]) <= l->now_ms) {
             lease_drop_reported_ticket(l, e);
         } else {
             lease_update_permit_counters(l, e->permit);

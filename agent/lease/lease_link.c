@@ -7,6 +7,7 @@
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 #include "common/rendezvous.h"
 
 enum {
@@ -24,16 +25,6 @@ enum {
      * expired */
     SWEEP_MS = 60000,
 };
-
-static uint64_t pick_earlier_time(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t pick_later_time(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
 
 static struct lease_link *find_member_link(const struct lease *l, uint32_t id)
 {
@@ -164,7 +155,7 @@ static bool update_member_presence(struct lease *l, struct lease_link *link,
         link->in.seq = 0;
     }
     if (is_lost || (!m->present && m->said_goodbye && !link->member.said_goodbye)) {
-        link->sweep_ms = l->now_ms + pick_earlier_time(KEEP_TURN_MS, l->cfg.lease_ms);
+        link->sweep_ms = l->now_ms + num_min(KEEP_TURN_MS, l->cfg.lease_ms);
     }
     /* Keep an absent member's last `draining` flag: it may still coordinate the shards that it had
      * then. */
@@ -260,7 +251,7 @@ static uint64_t get_next_poll_ms(const struct lease *l, const struct lease_link 
         }
     }
     return l->waiting != 0 && !list_empty(&link->in.entries)
-               ? pick_later_time(link->in.poll_ms, link->in.heard_ms + HEARTBEAT_MS)
+               ? num_max(link->in.poll_ms, link->in.heard_ms + HEARTBEAT_MS)
                : UINT64_MAX;
 }
 
@@ -275,12 +266,12 @@ static uint64_t get_next_report_ms(const struct lease *l, const struct lease_lin
     if (link->out.due || ((hurries ? l->changed : l->urgent) & link->out.shards) != 0) {
         at = 0;
     } else if ((l->changed & link->out.shards) != 0) {
-        at = pick_earlier_time(at, l->lazy_ms);
+        at = num_min(at, l->lazy_ms);
     }
     if ((l->asking & link->out.shards) != 0) {
-        at = pick_earlier_time(at, link->out.sent_ms + HEARTBEAT_MS);
+        at = num_min(at, link->out.sent_ms + HEARTBEAT_MS);
     }
-    return pick_later_time(at, link->out.retry_ms);
+    return num_max(at, link->out.retry_ms);
 }
 
 static struct lease_link *find_link_with_due_report(const struct lease *l)
@@ -468,9 +459,9 @@ static void write_report_response(struct lease *l, struct lease_link *link, stru
     lease_write_response_header(out, &h);
     for (uint32_t i = 0; i < h.verdicts; i++) {
         struct lease_entry *e = LIST_ITEM(link->in.untold.next, struct lease_entry, untold);
-        const uint64_t wait_ms = pick_later_time(e->why.until_ms, l->now_ms) - l->now_ms;
+        const uint64_t wait_ms = num_max(e->why.until_ms, l->now_ms) - l->now_ms;
         const struct lease_wire_verdict v = { e->permit->id, e->number, e->why.verdict, e->why.node,
-                                              (uint32_t)pick_earlier_time(wait_ms, UINT32_MAX) };
+                                              (uint32_t)num_min(wait_ms, UINT32_MAX) };
         list_remove(&e->untold);
         lease_verdict_write(out, &v);
     }
@@ -569,11 +560,10 @@ uint64_t lease_get_deadline_ms(const struct lease *l)
 {
     uint64_t at = l->expiries.root != NULL ? l->expiries.root->key : UINT64_MAX;
 
-    at = l->wakeups.root != NULL ? pick_earlier_time(at, l->wakeups.root->key) : at;
+    at = l->wakeups.root != NULL ? num_min(at, l->wakeups.root->key) : at;
     LIST_EACH (pos, &l->links) {
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
-        at = pick_earlier_time(at,
-                               link->member.present ? get_next_report_ms(l, link) : link->sweep_ms);
+        at = num_min(at, link->member.present ? get_next_report_ms(l, link) : link->sweep_ms);
     }
     return at;
 }

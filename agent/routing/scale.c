@@ -8,6 +8,7 @@
 
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 
 /* What one machine can start within the horizon. Runs use up fractions of it. */
 #define WHOLE (UINT64_C(1) << 32)
@@ -76,21 +77,6 @@ struct plan {
     struct supply supply[ROUTE_SCALE_POOLS_MAX];
 };
 
-static uint64_t get_min(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t get_max(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
-static uint64_t subtract_to_zero(uint64_t a, uint64_t b)
-{
-    return a > b ? a - b : 0;
-}
-
 static uint64_t multiply_to_max(uint64_t a, uint64_t b)
 {
     uint64_t product = 0;
@@ -133,13 +119,13 @@ static bool can_take(const struct route_scale_work *w, const struct route_amount
 /* How many runs start within `span_us` in `places` that are free at its beginning. */
 static uint64_t count_starts(uint64_t places, uint64_t span_us, uint64_t time_us)
 {
-    return get_min(STARTS_MAX, multiply_to_max(places, divide_up(span_us, time_us)));
+    return num_min(STARTS_MAX, multiply_to_max(places, divide_up(span_us, time_us)));
 }
 
 /* How much of the horizon remains when the machine's runs have ended. */
 static uint64_t compute_later_us(const struct plan *p, const struct route_scale_machine *m)
 {
-    return m->left_us != 0 ? subtract_to_zero(p->horizon_us, m->left_us) : 0;
+    return m->left_us != 0 ? num_minus(p->horizon_us, m->left_us) : 0;
 }
 
 static uint64_t count_host_starts(const struct demand *d, const struct host *h)
@@ -154,11 +140,11 @@ static uint64_t count_host_starts(const struct demand *d, const struct host *h)
     time_us = time_us != 0 ? time_us : horizon_us;
     const struct route_amount *each = &d->work->each;
     const struct route_amount room = get_room(m);
-    const uint64_t places = get_max(1, route_count_places(each, &m->size));
+    const uint64_t places = num_max(1, route_count_places(each, &m->size));
     const uint64_t free_now = m->held.slots == 0 ? places : route_count_places(each, &room);
     const uint64_t later_us = compute_later_us(d->plan, m);
 
-    return get_min(STARTS_MAX, count_starts(free_now, horizon_us, time_us) +
+    return num_min(STARTS_MAX, count_starts(free_now, horizon_us, time_us) +
                                    count_starts(places - free_now, later_us, time_us));
 }
 
@@ -166,7 +152,7 @@ static uint64_t count_host_starts(const struct demand *d, const struct host *h)
  * the room used. That is rounded down, so that three thirds fit into one machine. */
 static uint64_t take_runs(struct demand *d, uint64_t room, uint64_t starts)
 {
-    const uint64_t runs = get_min(d->runs, room / WHOLE * starts + room % WHOLE * starts / WHOLE);
+    const uint64_t runs = num_min(d->runs, room / WHOLE * starts + room % WHOLE * starts / WHOLE);
 
     d->runs -= runs;
     return runs == 0 ? 0 : runs / starts * WHOLE + runs % starts * WHOLE / starts;
@@ -270,10 +256,10 @@ static uint64_t find_least_time(const struct plan *p, const struct route_scale_w
     uint64_t least_us = ROUTE_SCALE_UNFIT;
 
     for (size_t i = 0; i < p->pools_len; i++) {
-        least_us = w->pool_us[i] != 0 ? get_min(least_us, w->pool_us[i]) : least_us;
+        least_us = w->pool_us[i] != 0 ? num_min(least_us, w->pool_us[i]) : least_us;
     }
     for (size_t i = 0; i < p->machines_len; i++) {
-        least_us = w->machine_us[i] != 0 ? get_min(least_us, w->machine_us[i]) : least_us;
+        least_us = w->machine_us[i] != 0 ? num_min(least_us, w->machine_us[i]) : least_us;
     }
     return least_us != ROUTE_SCALE_UNFIT ? least_us : 0;
 }
@@ -298,7 +284,7 @@ static void list_options(struct demand *d)
         if (pool->is_seen) {
             o.time_us = w->pool_us[i];
             o.evidence = o.time_us != 0 && (w->measured_pools >> i & 1) ? MEASURED : UNMEASURED;
-            places = get_max(1, route_count_places(&w->each, &pool->size));
+            places = num_max(1, route_count_places(&w->each, &pool->size));
         }
         o.time_us = o.time_us != 0 ? o.time_us : p->horizon_us;
         o.starts = count_starts(places, p->horizon_us, o.time_us);
@@ -349,7 +335,7 @@ static void fill_pool(struct plan *p, struct demand *d, struct option *o, uint64
 {
     struct supply *s = &p->supply[o->index];
     struct route_scale_verdict *v = &p->result->pools[o->index];
-    const uint64_t room = subtract_to_zero(get_min(machines, MACHINES_MAX) * WHOLE, s->used);
+    const uint64_t room = num_minus(num_min(machines, MACHINES_MAX) * WHOLE, s->used);
     const uint64_t runs = d->runs;
     const uint64_t used = o->pool->is_late ? 0 : take_runs(d, room, o->starts);
 
@@ -419,10 +405,10 @@ static void grow_pools(struct plan *p, struct demand *d)
     for (struct option *o = d->options; d->runs != 0 && o < end; o++) {
         struct supply *s = &p->supply[o->index];
         const uint64_t machines = p->result->pools[o->index].machines;
-        const uint64_t allowed = subtract_to_zero(o->pool->maximum, machines);
+        const uint64_t allowed = num_minus(o->pool->maximum, machines);
         /* Without a measurement the pool at most doubles, once its last orders have joined. */
-        const uint64_t step = o->pool->ordered != 0 ? o->pool->ordered : get_max(1, machines);
-        const uint64_t limit = o->evidence == MEASURED ? allowed : get_min(allowed, step);
+        const uint64_t step = o->pool->ordered != 0 ? o->pool->ordered : num_max(1, machines);
+        const uint64_t limit = o->evidence == MEASURED ? allowed : num_min(allowed, step);
 
         if (!o->pool->is_late && limit > o->pool->ordered) {
             try_pools(p, d, o);
@@ -483,11 +469,11 @@ static void reserve_replacements(struct plan *p)
 {
     for (size_t i = 0; i < p->pools_len; i++) {
         const struct route_scale_pool *pool = &p->pools[i];
-        const uint64_t allowed = subtract_to_zero(pool->maximum, p->result->pools[i].machines);
-        const uint64_t machines = pool->is_late ? 0 : get_min(pool->replacements, allowed);
+        const uint64_t allowed = num_minus(pool->maximum, p->result->pools[i].machines);
+        const uint64_t machines = pool->is_late ? 0 : num_min(pool->replacements, allowed);
 
         if (machines != 0) {
-            p->supply[i].used = get_min(machines, MACHINES_MAX) * WHOLE;
+            p->supply[i].used = num_min(machines, MACHINES_MAX) * WHOLE;
             p->supply[i].reason = ROUTE_SCALE_REPLACING;
         }
     }
@@ -532,7 +518,7 @@ bool route_scale_has_room(const struct route_scale_machine *m)
     const struct route_amount room = get_room(m);
     struct route_amount mean = m->held;
 
-    route_amount_scale(&mean, 1 / (double)get_max(1, m->held.slots));
+    route_amount_scale(&mean, 1 / (double)num_max(1, m->held.slots));
     mean.slots = 1;
     mean.kinds_len = 0;
     return route_count_places(&mean, &room) != 0;
@@ -609,9 +595,9 @@ static void finish_verdict(const struct route_scale_pool *pool, const struct sup
     /* A cloud's group that follows `wanted` adds a machine only beyond those that it has. */
     uint64_t wanted = coming != 0 ? v->machines + coming : s->needed;
 
-    wanted = pool->maximum != 0 ? get_min(wanted, pool->maximum) : get_min(wanted, v->machines);
-    v->wanted = (unsigned)get_max(wanted, s->staying);
-    v->to_order = (unsigned)subtract_to_zero(coming, pool->ordered);
+    wanted = pool->maximum != 0 ? num_min(wanted, pool->maximum) : num_min(wanted, v->machines);
+    v->wanted = (unsigned)num_max(wanted, s->staying);
+    v->to_order = (unsigned)num_minus(coming, pool->ordered);
     v->reason = s->reason;
     INSIST(v->to_order == 0 || v->machines + coming <= pool->maximum);
 }
@@ -630,7 +616,7 @@ void route_scale_decide(const struct route_scale_args *args, const struct route_
                       .machines_len = args->machines_len,
                       .work_len = args->work_len,
                       .result = ret,
-                      .horizon_us = get_max(1, args->horizon_us),
+                      .horizon_us = num_max(1, args->horizon_us),
                       .hosts = hosts };
 
     for (size_t i = 0; i < args->pools_len; i++) {

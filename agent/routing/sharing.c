@@ -6,6 +6,7 @@
 #include "agent/routing/disk_time.h"
 #include "agent/routing/real.h"
 #include "agent/routing/routing.h"
+#include "common/num.h"
 
 enum {
     /* From the end of a run to the start of the next: the report, the decision, the sandbox. */
@@ -17,14 +18,9 @@ enum {
 /* A run keeps enough threads to end within this part of its timeout. */
 static const double timeout_share = 0.5;
 
-static uint64_t pick_less(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static uint32_t add_milli(uint32_t a, uint32_t b)
 {
-    return (uint32_t)pick_less((uint64_t)a + b, UINT32_MAX);
+    return (uint32_t)num_min((uint64_t)a + b, UINT32_MAX);
 }
 
 static uint32_t subtract_milli(uint32_t a, uint32_t b)
@@ -61,12 +57,12 @@ uint32_t route_count_starting(const struct route_request *req, const struct rout
         req->turn.cluster_milli > c->cpu_milli ? req->turn.cluster_milli : c->cpu_milli;
     uint64_t runs = all != 0 ? ((uint64_t)req->turn.starting * c->cpu_milli + all - 1) / all : 1;
 
-    runs = pick_less(runs, c->slots);
+    runs = num_min(runs, c->slots);
     if (req->memory_bytes != 0) {
-        runs = pick_less(runs, c->memory_free_bytes / req->memory_bytes);
+        runs = num_min(runs, c->memory_free_bytes / req->memory_bytes);
     }
     if (req->disk_bytes != 0 && c->stock != NULL) {
-        runs = pick_less(runs, c->stock->disk_bytes / req->disk_bytes);
+        runs = num_min(runs, c->stock->disk_bytes / req->disk_bytes);
     }
     if (req->needs != NULL && req->needs->devices_len != 0) {
         runs = 1; /* a node has far fewer devices than processors */
@@ -83,7 +79,7 @@ uint32_t route_get_cores_on(const struct route_request *req, const struct route_
     }
     uint64_t threads = c->cpu_milli / 1000 / route_count_starting(req, c);
     threads = threads > req->turn.threads_min ? threads : req->turn.threads_min;
-    return (uint32_t)pick_less(cores, threads > 1 ? threads * 1000 : 1000);
+    return (uint32_t)num_min(cores, threads > 1 ? threads * 1000 : 1000);
 }
 
 bool route_is_known(const struct route_request *req)
@@ -94,17 +90,17 @@ bool route_is_known(const struct route_request *req)
 uint32_t route_guess_busy(const struct route_request *req, const struct route_share *share,
                           uint32_t held_milli)
 {
-    const uint64_t alone_us = pick_less(req->turn.alone_us, UINT32_MAX);
+    const uint64_t alone_us = num_min(req->turn.alone_us, UINT32_MAX);
 
     if (alone_us >= ROUTE_LONG_US && held_milli < route_cores_of(req)) {
         /* The program may ignore the threads that it is told. The job's other runs show that. */
         const uint32_t others = share->runs != 0 ? share->busy_milli / share->runs : UINT32_MAX;
-        return others > held_milli ? (uint32_t)pick_less(others, route_cores_of(req)) : held_milli;
+        return others > held_milli ? (uint32_t)num_min(others, route_cores_of(req)) : held_milli;
     }
     if (alone_us >= ROUTE_LONG_US && held_milli < 1000 && req->cpu_milli == 0) {
         /* These runs may be busier than the earlier ones, and finding out costs only a second. */
         const uint32_t others = share->runs != 0 ? share->busy_milli / share->runs : 1000;
-        return others > held_milli ? (uint32_t)pick_less(others, 1000) : held_milli;
+        return others > held_milli ? (uint32_t)num_min(others, 1000) : held_milli;
     }
     if (alone_us != 0) {
         /* Between two very short runs the processor is idle, so more of them fill the share. */
@@ -114,7 +110,7 @@ uint32_t route_guess_busy(const struct route_request *req, const struct route_sh
     }
     return route_is_known(req) || share->runs == 0
                ? held_milli
-               : (uint32_t)pick_less(held_milli, share->busy_milli / share->runs);
+               : (uint32_t)num_min(held_milli, share->busy_milli / share->runs);
 }
 
 /* ---- the rule ---- */
@@ -135,7 +131,7 @@ static bool is_share_full(const struct route_request *req, const struct route_ca
     }
     /* What was learned may be out of date, so the run may be as busy as the others are. */
     const uint64_t each = share->busy_milli / share->runs;
-    const uint64_t own = each > cores && cores < 1000 ? pick_less(each, 1000) : cores;
+    const uint64_t own = each > cores && cores < 1000 ? num_min(each, 1000) : cores;
     return share->busy_milli + own * IDLE_PERCENT / 100 > shares * c->cpu_milli;
 }
 
@@ -311,5 +307,5 @@ void route_sharing_remove(struct route_sharing *s, const struct route_turn *turn
     }
     s->short_milli = subtract_milli(s->short_milli, turn->is_short ? held_milli : 0);
     s->parents = subtract_milli(s->parents, turn->is_parent);
-    s->parents_bytes -= turn->is_parent ? pick_less(s->parents_bytes, memory_bytes) : 0;
+    s->parents_bytes -= turn->is_parent ? num_min(s->parents_bytes, memory_bytes) : 0;
 }

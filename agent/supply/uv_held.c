@@ -13,6 +13,7 @@
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "common/num.h"
 #include "common/rendezvous.h"
 #include "common/sys/sys.h"
 
@@ -146,21 +147,13 @@ bool supply_held_by(const struct node *n, const char *member, uint64_t hash)
     return false;
 }
 
-int supply_held_order(const void *a, const void *b)
-{
-    const uint64_t x = *(const uint64_t *)a;
-    const uint64_t y = *(const uint64_t *)b;
-
-    return x < y ? -1 : x > y;
-}
-
 void supply_held_publish(struct node *n, uint64_t *hashes, size_t len)
 {
     const size_t row_max = table_type_info(TABLE_HELD)->value_max;
     char key[ROW_KEY_CAP];
     size_t at = 0;
 
-    qsort(hashes, len, sizeof *hashes, supply_held_order);
+    qsort(hashes, len, sizeof *hashes, num_order);
     for (uint64_t row = 0; row < ROWS; row++) {
         AUTO_BUF struct buf value = BUF_INIT(row_max + 1);
         const size_t first = at;

@@ -22,6 +22,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/mem.h"
+#include "common/num.h"
 #include "common/rendezvous.h"
 #include "common/sys/sys.h"
 
@@ -288,7 +289,7 @@ static void replace_spares(struct node *n, struct supply_spare *spares, size_t l
 {
     struct supply *s = n->supply;
 
-    qsort(spares, len, sizeof *spares, supply_held_order);
+    qsort(spares, len, sizeof *spares, num_order);
     for (size_t i = 0, old = 0; i < len; i++) {
         while (old < s->spares_len && s->spares[old].hash < spares[i].hash) {
             old++;
@@ -359,7 +360,7 @@ static void note_tagged(struct supply_replicas *r, const struct walk *w)
             r->tagged[r->tagged_len++] = x->id.hash;
         }
     }
-    qsort(r->tagged, r->tagged_len, sizeof *r->tagged, supply_held_order);
+    qsort(r->tagged, r->tagged_len, sizeof *r->tagged, num_order);
 }
 
 bool supply_replicas_has_tagged(const struct node *n, uint64_t hash)
@@ -367,7 +368,7 @@ bool supply_replicas_has_tagged(const struct node *n, uint64_t hash)
     const struct supply_replicas *r = n->supply->replicas;
 
     return r->tagged_len != 0 &&
-           bsearch(&hash, r->tagged, r->tagged_len, sizeof hash, supply_held_order) != NULL;
+           bsearch(&hash, r->tagged, r->tagged_len, sizeof hash, num_order) != NULL;
 }
 
 static void walk(struct node *n)

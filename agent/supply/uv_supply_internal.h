@@ -52,8 +52,7 @@ struct supply_size {
 
 /* A stored image that this node could fetch again, and need not keep as a replica. */
 struct supply_spare {
-    uint64_t
-        hash; /* supply_held_hash(); the first member, so that supply_held_order() sorts these */
+    uint64_t hash; /* supply_held_hash(); the first member, so that num_order() sorts these */
     struct image_ref ref; /* by digest */
     uint64_t used_ms;
 };
@@ -226,8 +225,6 @@ uint64_t supply_held_hash(const char *repository, const struct digest *d);
 bool supply_held_is_current(struct node *n);
 /* Rereads the list of this node's images from the store, and calls done(n) on success. */
 void supply_held_read(struct node *n, void (*done)(struct node *n));
-/* Compares two hashes, for qsort() and bsearch(). */
-int supply_held_order(const void *a, const void *b);
 /* Is the image in the cached list of this node's images? For a multi-platform index, *ret_parts
  * gets the digests of its platforms, separated by spaces. */
 bool supply_held_here(const struct node *n, const struct image_ref *ref, struct str *ret_parts);

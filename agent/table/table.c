@@ -5,6 +5,7 @@
 
 #include "agent/table/table_internal.h"
 #include "common/mem.h"
+#include "common/num.h"
 
 enum { DAY_MS = 24 * 60 * 60 * 1000 };
 
@@ -386,26 +387,21 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
     table_end(t, fx);
 }
 
-static uint64_t sooner(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 uint64_t table_deadline_ms(const struct table *t)
 {
     uint64_t at = t->next_sweep_ms;
     const struct heap_node *staged = heap_min(&t->staged_heap);
 
     if (staged != NULL) {
-        at = sooner(at, staged->key);
+        at = num_min(at, staged->key);
     }
     if (t->round.awaited != 0) {
-        at = sooner(at, t->round.repeat_ms);
+        at = num_min(at, t->round.repeat_ms);
     }
     if (t->up_len != 0) {
-        at = sooner(at, t->next_sync_ms);
+        at = num_min(at, t->next_sync_ms);
         if (!list_empty(&t->planes[0].hot) || !list_empty(&t->planes[1].hot)) {
-            at = sooner(at, t->next_push_ms);
+            at = num_min(at, t->next_push_ms);
         }
     }
     return at;

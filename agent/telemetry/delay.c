@@ -13,6 +13,7 @@
  * never sleeps. Without cpu.pressure, the delay is estimated from node load and throttled time.
  */
 #include "agent/telemetry/telemetry.h"
+#include "common/num.h"
 
 enum {
     OFTEN_US = 25000,    /* interval between readings of a run that is being delayed */
@@ -20,11 +21,6 @@ enum {
     SPREAD_MAX = 4,      /* processors that a thread and its children use within OFTEN_US */
     PRESSURE = TELEMETRY_HAS_CPU | TELEMETRY_HAS_PSI_CPU,
 };
-
-static uint64_t lesser(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
 
 static double within(double v, double least, double most)
 {
@@ -57,9 +53,9 @@ static bool add_interval(struct telemetry_delay *d, const struct telemetry_readi
                          uint64_t elapsed, bool edge)
 {
     const uint64_t cpu = telemetry_since(d->cpu_us, now->cpu_total_us);
-    const uint64_t some = lesser(telemetry_since(d->some_us, now->psi_cpu_us), elapsed);
+    const uint64_t some = num_min(telemetry_since(d->some_us, now->psi_cpu_us), elapsed);
     const bool has_full = (d->has & TELEMETRY_HAS_PSI_CPU_FULL) != 0;
-    uint64_t full = has_full ? lesser((uint32_t)(now->psi_cpu_full_us - d->full_us), some) : some;
+    uint64_t full = has_full ? num_min((uint32_t)(now->psi_cpu_full_us - d->full_us), some) : some;
     const uint64_t own = some - full; /* time that threads waited for other threads of this run */
     /* The number of processors over which the kernel may have averaged the wait. A quarter is added
      * as a margin, because the kernel weights processors by whole ticks. */
@@ -69,7 +65,7 @@ static bool add_interval(struct telemetry_delay *d, const struct telemetry_readi
      * in the elapsed time. Cap the wait, so that it is not mistaken for threads that ran in
      * parallel. */
     if (edge) {
-        full = lesser(full, telemetry_since(cpu, elapsed));
+        full = num_min(full, telemetry_since(cpu, elapsed));
     }
     const bool delayed = full > elapsed / 50;
     if (delayed && (double)full * spread + (double)cpu >= (double)elapsed) {
@@ -101,7 +97,7 @@ static void add_demand(struct telemetry_delay *d, const struct telemetry_reading
     const uint64_t by_load = (uint64_t)within((double)cpu * (crowding - 1), 0,
                                               (double)elapsed * (1 - 1 / within(crowding, 1, 1e6)));
     const uint64_t wait = (d->has & PRESSURE) == PRESSURE
-                              ? lesser(telemetry_since(d->some_us, now->psi_cpu_us), elapsed)
+                              ? num_min(telemetry_since(d->some_us, now->psi_cpu_us), elapsed)
                               : by_load;
     struct telemetry_demand_sums *sums[] = { &d->demand.all, &d->demand.recent };
 
@@ -132,7 +128,7 @@ static void add(struct telemetry_delay *d, const struct telemetry_reading *now, 
         (d->has & PRESSURE) == PRESSURE && add_interval(d, now, elapsed, last || d->at_us == 0);
     remember(d, now, d->at_us + elapsed);
     d->due_us =
-        d->at_us + (often || at_us / 4 < OFTEN_US ? OFTEN_US : lesser(at_us / 4, RARELY_US));
+        d->at_us + (often || at_us / 4 < OFTEN_US ? OFTEN_US : num_min(at_us / 4, RARELY_US));
 }
 
 void telemetry_delay_add(struct telemetry_delay *d, const struct telemetry_reading *now,
@@ -145,7 +141,7 @@ static double by_pressure(const struct telemetry_delay *d)
 {
     /* The time in which the run was executing: its CPU time, but at most the elapsed time minus the
      * wait, because any more CPU time comes from parallel threads. */
-    const double running = (double)lesser(d->busy.cpu_us, d->busy.elapsed_us - d->busy.full_us);
+    const double running = (double)num_min(d->busy.cpu_us, d->busy.elapsed_us - d->busy.full_us);
     /* The fraction of that time in which the run's threads waited for each other. On an otherwise
      * idle node they would have had a processor each. */
     const double shared = running > 0 ? within((double)d->busy.own_us / running, 0, 1) : 0;

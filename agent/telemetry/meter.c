@@ -6,11 +6,7 @@
 #include "agent/telemetry/telemetry.h"
 #include "common/insist.h"
 #include "common/mem.h"
-
-static uint64_t max_u64(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
+#include "common/num.h"
 
 static uint64_t sat_add(uint64_t a, uint64_t b)
 {
@@ -115,7 +111,7 @@ static uint64_t own_memory(const struct telemetry_meter *m, const struct telemet
 {
     uint64_t left = now->mem_bytes > m->base.mem_bytes ? now->mem_bytes - m->base.mem_bytes : 0;
 
-    return max_u64(left, fixed < now->mem_bytes ? fixed : now->mem_bytes);
+    return num_max(left, fixed < now->mem_bytes ? fixed : now->mem_bytes);
 }
 
 /* Returns the run's unreclaimable memory: anonymous, shared and kernel memory beyond what the
@@ -139,34 +135,34 @@ static void sample_fill(const struct telemetry_meter *m, const struct telemetry_
     /* A counter is known only if the base reading had it too. A gauge needs no base. */
     s->has |= d.has |
               (now->has & (TELEMETRY_HAS_MEMORY | TELEMETRY_HAS_MEMORY_STAT | TELEMETRY_HAS_PIDS));
-    s->at_us = max_u64(at_us, m->last.at_us);
+    s->at_us = num_max(at_us, m->last.at_us);
     s->wall_us = m->start_wall_us;
     if (s->at_us < (uint64_t)(INT64_MAX / 2) && m->start_wall_us < INT64_MAX / 2) {
         s->wall_us += (int64_t)s->at_us;
     }
     if ((d.has & TELEMETRY_HAS_CPU) != 0) {
-        s->cpu_total_us = max_u64(d.cpu_total_us, m->last.cpu_total_us);
+        s->cpu_total_us = num_max(d.cpu_total_us, m->last.cpu_total_us);
     }
     if ((d.has & TELEMETRY_HAS_CPU_SPLIT) != 0) {
-        s->cpu_user_us = max_u64(d.cpu_user_us, m->last.cpu_user_us);
-        s->cpu_system_us = max_u64(d.cpu_system_us, m->last.cpu_system_us);
+        s->cpu_user_us = num_max(d.cpu_user_us, m->last.cpu_user_us);
+        s->cpu_system_us = num_max(d.cpu_system_us, m->last.cpu_system_us);
     }
     if ((d.has & TELEMETRY_HAS_THROTTLE) != 0) {
-        s->throttled_us = max_u64(d.throttled_us, m->last.throttled_us);
-        s->nr_throttled = max_u64(d.nr_throttled, m->last.nr_throttled);
+        s->throttled_us = num_max(d.throttled_us, m->last.throttled_us);
+        s->nr_throttled = num_max(d.nr_throttled, m->last.nr_throttled);
     }
     if ((d.has & TELEMETRY_HAS_IO) != 0) {
-        s->io_read_bytes = max_u64(d.io_read_bytes, m->last.io_read_bytes);
-        s->io_write_bytes = max_u64(d.io_write_bytes, m->last.io_write_bytes);
-        s->io_read_ops = max_u64(d.io_read_ops, m->last.io_read_ops);
-        s->io_write_ops = max_u64(d.io_write_ops, m->last.io_write_ops);
+        s->io_read_bytes = num_max(d.io_read_bytes, m->last.io_read_bytes);
+        s->io_write_bytes = num_max(d.io_write_bytes, m->last.io_write_bytes);
+        s->io_read_ops = num_max(d.io_read_ops, m->last.io_read_ops);
+        s->io_write_ops = num_max(d.io_write_ops, m->last.io_write_ops);
     }
     if ((d.has & TELEMETRY_HAS_NET) != 0) {
-        s->net_rx_bytes = max_u64(d.net_rx_bytes, m->last.net_rx_bytes);
-        s->net_tx_bytes = max_u64(d.net_tx_bytes, m->last.net_tx_bytes);
+        s->net_rx_bytes = num_max(d.net_rx_bytes, m->last.net_rx_bytes);
+        s->net_tx_bytes = num_max(d.net_tx_bytes, m->last.net_tx_bytes);
     }
     if ((d.has & TELEMETRY_HAS_MBM) != 0) {
-        s->mbm_bytes = max_u64(d.mbm_bytes, m->last.mbm_bytes);
+        s->mbm_bytes = num_max(d.mbm_bytes, m->last.mbm_bytes);
         s->rdt |= TELEMETRY_HAS_MBM;
     }
     /* Cache occupancy is a gauge, so no base is subtracted. */
@@ -201,7 +197,7 @@ static uint64_t held(uint64_t sum, uint64_t bytes, uint64_t dt_us)
 static void llc_add(struct telemetry_meter *m, const struct telemetry_sample *s, uint64_t dt_us)
 {
     m->has |= TELEMETRY_HAS_LLC;
-    m->llc_max = max_u64(m->llc_max, s->llc_bytes);
+    m->llc_max = num_max(m->llc_max, s->llc_bytes);
     m->llc_us = sat_add(m->llc_us, dt_us);
     m->llc_kib_ms = held(m->llc_kib_ms, s->llc_bytes, dt_us);
 }
@@ -225,12 +221,12 @@ void telemetry_meter_add(struct telemetry_meter *m, const struct telemetry_readi
         llc_add(m, &s, dt_us);
     }
     if ((now->has & TELEMETRY_HAS_MEMORY) != 0) {
-        m->mem_peak = max_u64(m->mem_peak, s.mem_bytes);
+        m->mem_peak = num_max(m->mem_peak, s.mem_bytes);
     }
     if ((now->has & TELEMETRY_HAS_MEMORY_STAT) != 0) {
-        m->fixed_peak = max_u64(m->fixed_peak, fixed_memory(m, now));
+        m->fixed_peak = num_max(m->fixed_peak, fixed_memory(m, now));
     }
-    m->pids_peak = max_u64(m->pids_peak, s.pids);
+    m->pids_peak = num_max(m->pids_peak, s.pids);
     m->samples++;
     m->last = s;
     if (ret != NULL) {
@@ -285,7 +281,7 @@ static void peak_fill(const struct telemetry_meter *m, const struct telemetry_re
     if (ours) {
         uint64_t own =
             now->mem_peak_bytes > m->base.mem_bytes ? now->mem_peak_bytes - m->base.mem_bytes : 0;
-        t->mem_peak_bytes = max_u64(own, m->mem_peak);
+        t->mem_peak_bytes = num_max(own, m->mem_peak);
         t->mem_peak_source = TELEMETRY_PEAK_KERNEL;
     }
 }
@@ -365,13 +361,13 @@ static void sample_join(struct telemetry_sample *a, const struct telemetry_sampl
 {
     struct telemetry_sample j = *later;
 
-    j.mem_bytes = max_u64(a->mem_bytes, later->mem_bytes);
-    j.mem_anon = max_u64(a->mem_anon, later->mem_anon);
-    j.mem_file = max_u64(a->mem_file, later->mem_file);
-    j.mem_kernel = max_u64(a->mem_kernel, later->mem_kernel);
-    j.mem_shmem = max_u64(a->mem_shmem, later->mem_shmem);
-    j.pids = max_u64(a->pids, later->pids);
-    j.llc_bytes = max_u64(a->llc_bytes, later->llc_bytes);
+    j.mem_bytes = num_max(a->mem_bytes, later->mem_bytes);
+    j.mem_anon = num_max(a->mem_anon, later->mem_anon);
+    j.mem_file = num_max(a->mem_file, later->mem_file);
+    j.mem_kernel = num_max(a->mem_kernel, later->mem_kernel);
+    j.mem_shmem = num_max(a->mem_shmem, later->mem_shmem);
+    j.pids = num_max(a->pids, later->pids);
+    j.llc_bytes = num_max(a->llc_bytes, later->llc_bytes);
     j.rdt |= a->rdt;
     *a = j;
 }

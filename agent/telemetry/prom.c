@@ -8,6 +8,7 @@
 #include "agent/telemetry/telemetry.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 
 void telemetry_prom_family(struct buf *out, const char *name, enum telemetry_prom_type type,
                            const char *help)
@@ -164,17 +165,12 @@ static const struct run_family live_families[] = {
 };
 #undef LIVE
 
-static uint64_t without(uint64_t all, uint64_t some)
-{
-    return all > some ? all - some : 0;
-}
-
 /* The working set as cAdvisor defines it: all memory except inactive page cache, but at least the
  * unreclaimable memory. */
 static uint64_t working_set(const struct telemetry_sample *s)
 {
     uint64_t fixed = s->mem_anon + s->mem_shmem + s->mem_kernel;
-    uint64_t rest = without(s->mem_bytes, s->mem_inactive);
+    uint64_t rest = num_minus(s->mem_bytes, s->mem_inactive);
 
     fixed = fixed < s->mem_bytes ? fixed : s->mem_bytes;
     return rest > fixed ? rest : fixed;
@@ -188,8 +184,8 @@ static void live_add(struct live_sum *s, const struct telemetry_live *l)
     s->working_set += working_set(&l->now);
     s->peak += l->mem_peak_bytes;
     s->limit += l->mem_limit_bytes;
-    s->processes += without(l->processes, l->idle_processes);
-    s->threads += without(l->now.pids, l->idle_processes);
+    s->processes += num_minus(l->processes, l->idle_processes);
+    s->threads += num_minus(l->now.pids, l->idle_processes);
     s->cache += l->now.llc_bytes;
     s->rdt |= l->now.rdt;
     s->start_us = s->start_us == 0 || start < s->start_us ? start : s->start_us;

@@ -9,6 +9,7 @@
 #include "common/insist.h"
 #include "common/loop/loop.h"
 #include "common/mem.h"
+#include "common/num.h"
 #include "common/sys/sys_fd.h"
 
 enum {
@@ -43,11 +44,6 @@ struct file_sender {
     char head[];
 };
 
-static size_t limit_size(uint64_t n, size_t max)
-{
-    return n < max ? (size_t)n : max;
-}
-
 /* -- on a pool thread -- */
 
 static void run_job(uv_work_t *work)
@@ -58,13 +54,13 @@ static void run_job(uv_work_t *work)
     if (job->socket >= 0) {
         off_t at = (off_t)job->offset;
         const ssize_t n =
-            sendfile(job->socket, job->fd, &at, limit_size(job->left - 1, SENDFILE_TURN));
+            sendfile(job->socket, job->fd, &at, num_min(job->left - 1, SENDFILE_TURN));
         /* If the file or the socket is at fault, reading or writing the piece reports that. */
         job->sendfile_failed = n < 0 && errno != EAGAIN && errno != EINTR;
         job->sent = n > 0 ? (uint64_t)n : 0;
     }
     job->piece_len =
-        sys_pread_full(job->fd, job->piece, limit_size(job->left - job->sent, job->piece_cap),
+        sys_pread_full(job->fd, job->piece, num_min(job->left - job->sent, job->piece_cap),
                        job->offset + job->sent);
 }
 
@@ -135,11 +131,11 @@ static int write_cached(struct file_sender *s, uv_stream_t *stream, bool is_smal
 {
     _Alignas(64) char piece[CACHED_PIECE]; /* mem_alloc() says why */
     const size_t max = is_small ? SMALL_PIECE : CACHED_PIECE;
-    const struct iovec to = { piece, limit_size(s->length - s->sent, max) };
+    const struct iovec to = { piece, num_min(s->length - s->sent, max) };
     const ssize_t n = preadv2(s->job.fd, &to, 1, (off_t)(s->offset + s->sent), RWF_NOWAIT);
 
     if (n <= 0) {
-        return start_job(s, stream, false, is_small ? max : limit_size(s->length, DISK_PIECE));
+        return start_job(s, stream, false, is_small ? max : num_min(s->length, DISK_PIECE));
     }
     return write_piece(s, piece, (size_t)n) ? 0 : -EAGAIN;
 }

@@ -19,6 +19,7 @@
 #include "agent/cli/doctor/sys_doctor.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_user.h"
 
@@ -59,13 +60,6 @@ static void clock_row(struct cli_doctor *d)
     }
 }
 
-static int by_size(const void *a, const void *b)
-{
-    const uint64_t *x = a;
-    const uint64_t *y = b;
-    return *x < *y ? -1 : *x > *y;
-}
-
 static void sync_row(struct cli_doctor *d, const char *path)
 {
     static const char block[4096];
@@ -84,7 +78,7 @@ static void sync_row(struct cli_doctor *d, const char *path)
         }
         took[i] = sys_mono_us() - start;
     }
-    qsort(took, SYNCS, sizeof(took[0]), by_size);
+    qsort(took, SYNCS, sizeof(took[0]), num_order);
     uint64_t median = took[SYNCS / 2];
     cli_doctor_note(d, CLI_CHECK_SYNC, median > SYNC_SLOW_US ? CLI_WARN : CLI_OK,
                     "fdatasync of 4 KiB: %.2f ms (median of %d), %.2f ms at most",

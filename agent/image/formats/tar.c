@@ -18,6 +18,7 @@
 #include "common/buf.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 
 enum { BLOCK = 512 };
 
@@ -402,11 +403,6 @@ static int take_meta(struct image_tar *t, struct err *e)
     }
 }
 
-static size_t min_size(uint64_t a, size_t b)
-{
-    return a < b ? (size_t)a : b;
-}
-
 /* Collects one block of a header or of a sparse file's map, and parses it when it is complete. */
 static int feed_block(struct image_tar *t, const char *p, size_t n, size_t *used, struct err *e)
 {
@@ -414,7 +410,7 @@ static int feed_block(struct image_tar *t, const char *p, size_t n, size_t *used
         memset(&t->entry, 0, sizeof(t->entry)); /* forget the previous entry */
         forget_overlay(t);
     }
-    size_t take = min_size(BLOCK - t->have, n);
+    size_t take = num_min(BLOCK - t->have, n);
     memcpy(t->block + t->have, p, take);
     t->have += take;
     *used += take;
@@ -427,12 +423,12 @@ static int feed_block(struct image_tar *t, const char *p, size_t n, size_t *used
 
 static int feed_meta(struct image_tar *t, const char *p, size_t n, size_t *used, struct err *e)
 {
-    size_t take = min_size(t->left, n);
+    size_t take = num_min(t->left, n);
     if (take > 0) {
         buf_add(&t->meta, p, take);
         t->left -= take;
     }
-    size_t skip = t->left == 0 ? min_size(t->pad, n - take) : 0;
+    size_t skip = t->left == 0 ? num_min(t->pad, n - take) : 0;
     t->pad -= skip;
     *used += take + skip;
     if (t->left > 0 || t->pad > 0) {
@@ -450,7 +446,7 @@ static void feed_data(struct image_tar *t, const char *p, size_t n, size_t *used
         t->at = next[t->extent].at;
         t->part = next[t->extent++].n;
     }
-    size_t take = min_size(t->part, n);
+    size_t take = num_min(t->part, n);
     *data = (struct str){ p, take };
     *used += take;
     t->entry.at = t->at;
@@ -477,7 +473,7 @@ static int feed_step(struct image_tar *t, const char *p, size_t n, size_t *used,
         feed_data(t, p, n, used, data);
         return IMAGE_TAR_DATA;
     case TAR_PAD:
-        take = min_size(t->pad, n);
+        take = num_min(t->pad, n);
         *used += take;
         t->pad -= take;
         if (t->pad == 0) {

@@ -1,5 +1,7 @@
 #include "agent/image/spread.h"
 
+#include "common/num.h"
+
 /* The longest pause is shorter than a slot lingers, so a member that has got a slot for one layer
  * still has it when it asks again for a layer that was refused before. */
 enum { PAUSE_MIN_MS = IMAGE_SLOT_LINGER_MS / 2, PAUSE_JITTER_MS = IMAGE_SLOT_LINGER_MS / 3 };
@@ -42,19 +44,14 @@ uint64_t image_slots_begin_transfer(struct image_slots *s, uint64_t repository, 
     return slot->id;
 }
 
-static uint64_t get_min(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 void image_slots_note_progress(struct image_slots *s, uint64_t id, uint64_t bytes, uint64_t now_ms)
 {
     for (size_t i = 0; i < IMAGE_SLOTS_MAX; i++) {
         struct image_slot *slot = &s->v[i];
         if (slot->id == id && slot->until_ms > now_ms) {
-            slot->until_ms = get_min(
+            slot->until_ms = num_min(
                 slot->until_ms + bytes * 1000 / IMAGE_SLOW_BYTES_PER_S,
-                get_min(now_ms + IMAGE_SLOT_CREDIT_MS, slot->requested_ms + IMAGE_SLOT_HOLD_MS));
+                num_min(now_ms + IMAGE_SLOT_CREDIT_MS, slot->requested_ms + IMAGE_SLOT_HOLD_MS));
         }
     }
 }
