@@ -56,15 +56,7 @@ static bool addr_ok(struct str s)
             return false;
         }
     }
-    for (size_t i = 0; i < host.n; i++) {
-        char c = host.p[i];
-        bool name = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-                    c == '.' || c == '-' || c == '_';
-        if (!name && !(brackets && (c == ':' || c == '%'))) {
-            return false;
-        }
-    }
-    return true;
+    return str_is_alnum_or(host, brackets ? ".-_:%" : ".-_");
 }
 
 /* Normalizes "a, b,c" to "a,b,c". Empty items are refused. */

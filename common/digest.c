@@ -67,11 +67,7 @@ int digest_parse(struct str s, struct digest *ret, struct err *e)
             continue;
         }
         struct digest d = { .algo = (enum digest_algo)a };
-        bool lower = true;
-        for (size_t i = 0; i < hex.n; i++) {
-            lower = lower && !(hex.p[i] >= 'A' && hex.p[i] <= 'F');
-        }
-        if (!lower || hex.n != 2 * digest_algos[a].len ||
+        if (!str_has_only(hex, STR_DIGITS "abcdef") || hex.n != 2 * digest_algos[a].len ||
             str_unhex(hex, d.b, digest_algos[a].len) != 0) {
             return err_say(e, -EINVAL, "digest '%.*s': %s needs %zu lower-case hex digits",
                            STR_ARG(shown), digest_algos[a].name, 2 * digest_algos[a].len);

@@ -31,13 +31,10 @@ static bool every_plain(struct str cron, char text[DURATION_CAP])
 
 bool document_env_text(const struct json *v, struct buf *scratch, struct str *ret)
 {
-    struct json_w w;
-
     if (v->type != JSON_BOOL && v->type != JSON_INT && v->type != JSON_REAL) {
         return json_str(v, ret);
     }
-    json_w_init(&w, scratch, false);
-    json_w_value(&w, v);
+    json_format(scratch, v);
     *ret = buf_str(scratch);
     return true;
 }
@@ -208,8 +205,7 @@ static void write_compared_members(struct buf *out, const struct json *document,
     json_w_begin(&w, out);
     JSON_EACH (m, document) {
         if (!is_ignored(m->key)) {
-            json_w_keystr(&w, m->key);
-            json_w_value(&w, m);
+            json_w_member(&w, m);
         }
     }
     json_w_end(&w);

@@ -295,14 +295,12 @@ static bool read_bits(const struct fields_row *f, const struct json *v, void *s)
 static int read_json(const struct fields_row *f, const struct json *v, char *dst)
 {
     AUTO_BUF struct buf b = BUF_INIT(f->size - 1);
-    struct json_w w;
 
     if (v->type != (f->type == FIELDS_JSON_ARRAY ? JSON_ARRAY : JSON_OBJECT)) {
         return -EINVAL;
     }
     if (v->count != 0) {
-        json_w_init(&w, &b, false);
-        json_w_value(&w, v);
+        json_format(&b, v);
     }
     if (buf_error(&b) != 0) {
         return -EINVAL;

@@ -15,6 +15,27 @@ bool form_has_fields(struct str text)
     return str_find(text, '=') > 0 && !str_starts(str_trim(text), "<");
 }
 
+static void encode_except(struct buf *out, struct str s, const char *kept)
+{
+    for (size_t i = 0; i < s.n; i++) {
+        if (str_is_alnum_or(str_slice(s, i, 1), kept)) {
+            (void)buf_addc(out, s.p[i]);
+        } else {
+            (void)buf_addf(out, "%%%02X", (unsigned char)s.p[i]);
+        }
+    }
+}
+
+void form_encode(struct buf *out, struct str s)
+{
+    encode_except(out, s, "-._~");
+}
+
+void form_encode_path(struct buf *out, struct str s)
+{
+    encode_except(out, s, "-._~/");
+}
+
 bool form_next_field(struct str *rest, struct str *ret_name, struct str *ret_value)
 {
     struct str pair;

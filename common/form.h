@@ -1,6 +1,6 @@
 /*
- * form - reads application/x-www-form-urlencoded bodies and query strings, and converts multipart
- * forms to that encoding. Pure.
+ * form - reads and encodes application/x-www-form-urlencoded bodies and query strings, and converts
+ * multipart forms to that encoding. Pure.
  */
 #ifndef COMMON_FORM_H
 #define COMMON_FORM_H
@@ -17,6 +17,9 @@ bool form_is_content_type(struct str content_type);
 bool form_has_fields(struct str text);
 /* Takes the next "name=value" off *rest; both stay encoded. */
 bool form_next_field(struct str *rest, struct str *ret_name, struct str *ret_value);
+/* Appends s with all but unreserved characters as %XX. */
+void form_encode(struct buf *out, struct str s);
+void form_encode_path(struct buf *out, struct str s); /* also keeps '/' */
 /* Appends the decoded bytes of a field's name or value. */
 void form_decode(struct str s, struct buf *out);
 /* Appends the decoded value of the first field of that name. Returns 0, -ENOENT or the buffer's

@@ -593,6 +593,14 @@ const struct json *json_first(const struct json *obj, const char *key)
     return json_at(json_get(obj, key), 0);
 }
 
+const struct json *json_list(const struct json *o, const char *key)
+{
+    static const struct json none = { .type = JSON_ARRAY };
+    const struct json *list = json_get(o, key);
+
+    return list != NULL && list->type == JSON_ARRAY ? list : &none;
+}
+
 const char *json_type_name(enum json_type t)
 {
     static const char *const names[] = {

@@ -81,6 +81,7 @@ struct str json_slice(const struct json *obj, const char *key); /* the text with
 uint64_t json_count(const struct json *obj, const char *key);
 bool json_flag(const struct json *obj, const char *key);
 const struct json *json_first(const struct json *obj, const char *key);
+const struct json *json_list(const struct json *obj, const char *key); /* or an empty array */
 const char *json_type_name(enum json_type t); /* "a string", "an object", … */
 
 #define JSON_EACH(pos, parent) \
@@ -95,6 +96,7 @@ struct json_w {
     uint8_t state[32];
 };
 
+void json_format(struct buf *out, const struct json *v); /* a whole tree, compact */
 void json_w_init(struct json_w *w, struct buf *out, bool pretty);
 void json_w_begin(struct json_w *w, struct buf *out); /* compact; opens an object */
 void json_w_obj(struct json_w *w);
@@ -112,6 +114,11 @@ void json_w_null(struct json_w *w);
 void json_w_time(struct json_w *w, int64_t unix_us);       /* RFC 3339, null when 0 */
 void json_w_value(struct json_w *w, const struct json *v); /* a parsed tree */
 void json_w_raw(struct json_w *w, struct str text);        /* text that is JSON already */
+/* Copy parts of a parsed tree into the open object or array: a member with its name, an object's
+ * members except the named ones (which blanks divide), an array's elements. NULL has none. */
+void json_w_member(struct json_w *w, const struct json *member);
+void json_w_members(struct json_w *w, const struct json *obj, const char *except);
+void json_w_elements(struct json_w *w, const struct json *array);
 /* Member of an object in one call; obj and arr open it. */
 void json_kv_obj(struct json_w *w, const char *key);
 void json_kv_arr(struct json_w *w, const char *key);

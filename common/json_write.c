@@ -522,6 +522,39 @@ void json_kv_value(struct json_w *w, const char *key, const struct json *v)
     json_w_value(w, v);
 }
 
+void json_w_member(struct json_w *w, const struct json *member)
+{
+    json_w_keystr(w, member->key);
+    json_w_value(w, member);
+}
+
+void json_w_members(struct json_w *w, const struct json *obj, const char *except)
+{
+    if (obj == NULL || obj->type != JSON_OBJECT) {
+        return;
+    }
+    JSON_EACH (m, obj) {
+        if (!str_among(m->key, except)) {
+            json_w_member(w, m);
+        }
+    }
+}
+
+void json_w_elements(struct json_w *w, const struct json *array)
+{
+    for (const struct json *v = json_at(array, 0); v != NULL; v = v->next) {
+        json_w_value(w, v);
+    }
+}
+
+void json_format(struct buf *out, const struct json *v)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_value(&w, v);
+}
+
 void json_kv_ulid(struct json_w *w, const char *key, struct ulid id)
 {
     char text[ULID_TEXT_CAP];

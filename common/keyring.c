@@ -326,12 +326,7 @@ int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e)
 
 bool keyring_is_pin(struct str text)
 {
-    for (size_t i = 0; i < text.n; i++) {
-        if (text.p[i] == '\0' || strchr("0123456789abcdef", text.p[i]) == NULL) {
-            return false;
-        }
-    }
-    return text.n == KEYRING_PIN_CAP - 1;
+    return text.n == KEYRING_PIN_CAP - 1 && str_has_only(text, STR_DIGITS "abcdef");
 }
 
 int keyring_join_token_split(struct str text, struct str *ret_token, struct str *ret_pin,

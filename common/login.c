@@ -126,16 +126,6 @@ static int parse_issuer(struct str line, struct login_issuer *issuer, struct err
     return 0;
 }
 
-static bool has_only_stars(struct str pattern)
-{
-    for (size_t i = 0; i < pattern.n; i++) {
-        if (pattern.p[i] != '*') {
-            return false;
-        }
-    }
-    return true;
-}
-
 /* Adds "CLAIM=PATTERN" to the rule. */
 static int add_condition(struct str text, struct login_rule *rule, struct err *e)
 {
@@ -149,7 +139,7 @@ static int add_condition(struct str text, struct login_rule *rule, struct err *e
     }
     const struct str bare = str_slice(claim, claim.p[0] == '/' ? 1 : 0, claim.n);
     if (str_among(bare, "iss aud azp exp nbf iat jti") || str_starts(claim, "/aud/") ||
-        has_only_stars(text)) {
+        str_has_only(text, "*")) {
         return err_say(e, -EINVAL,
                        "claim:%.*s=%.*s does not tell the issuer's users apart: name a group, a "
                        "repository or a subject",

@@ -70,6 +70,14 @@ void map_release(struct map *m)
     map_init(m, m->max, m->k0, m->k1);
 }
 
+void map_release_with_values(struct map *m)
+{
+    for (size_t i = 0; i < m->cap; i++) {
+        mem_free(m->entries[i].value);
+    }
+    map_release(m);
+}
+
 /* Returns the slot of key, or the free slot where it would go. m->cap must not be 0. */
 static size_t map_slot(const struct map *m, struct str key, uint64_t hash)
 {

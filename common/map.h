@@ -27,6 +27,7 @@ struct map {
 
 void map_init(struct map *m, size_t max, uint64_t k0, uint64_t k1);
 void map_release(struct map *m);                    /* keys and values are the caller's */
+void map_release_with_values(struct map *m);        /* also calls mem_free() for each value */
 void *map_get(const struct map *m, struct str key); /* NULL when absent */
 /* 0, -EEXIST, -ENOBUFS at max. value is not NULL. */
 int map_add(struct map *m, struct str key, void *value);

@@ -16,13 +16,8 @@ bool needs_is_below(struct str path)
 {
     struct str part;
 
-    if (path.n == 0 || str_ends(path, "/")) {
+    if (path.n == 0 || str_ends(path, "/") || str_has_control(path)) {
         return false;
-    }
-    for (size_t i = 0; i < path.n; i++) {
-        if ((unsigned char)path.p[i] < ' ' || path.p[i] == 0x7f) {
-            return false;
-        }
     }
     while (str_split(&path, '/', &part)) {
         if (part.n == 0 || str_among(part, ". ..")) {

@@ -43,12 +43,8 @@ static bool is_host(struct str host)
 {
     uint8_t ip[16];
 
-    for (size_t i = 0; i < host.n; i++) {
-        const char c = (char)(host.p[i] | 0x20);
-        if ((c < 'a' || c > 'z') &&
-            (host.p[i] == '\0' || strchr("0123456789-._", host.p[i]) == NULL)) {
-            return kind_of(host, ip) == EGRESS_IP6;
-        }
+    if (!str_is_alnum_or(host, "-._")) {
+        return kind_of(host, ip) == EGRESS_IP6;
     }
     return host.n != 0;
 }

@@ -42,16 +42,6 @@ int settings_addr_split(const char *addr, char *host, size_t host_cap, uint16_t 
     return r;
 }
 
-static bool all_in(struct str s, const char *set)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        if (s.p[i] == '\0' || strchr(set, s.p[i]) == NULL) {
-            return false;
-        }
-    }
-    return true;
-}
-
 bool settings_addr_is_loopback(const char *addr)
 {
     char host[SETTINGS_TEXT_MAX];
@@ -62,7 +52,7 @@ bool settings_addr_is_loopback(const char *addr)
     struct str s = str_of(host);
     /* Require digits and dots after "127.", because "127.evil.example" is a host name. */
     return str_ieqs(s, "localhost") || str_eqs(s, "::1") ||
-           (str_starts(s, "127.") && all_in(s, "0123456789."));
+           (str_starts(s, "127.") && str_has_only(s, "0123456789."));
 }
 
 /* --- checks that involve several keys --- */
@@ -71,7 +61,7 @@ static int check_node(const struct settings_node *n, struct err *e)
 {
     static const char letters[] =
         "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._";
-    if (!all_in(str_of(n->name), letters) || n->name[0] == '-' || n->name[0] == '.') {
+    if (!str_has_only(str_of(n->name), letters) || n->name[0] == '-' || n->name[0] == '.') {
         return err_say(
             e, -EINVAL,
             "node.name '%s' may hold letters, digits, '-', '.' and '_' only and begins with "

@@ -31,6 +31,15 @@ bool str_eqs(struct str a, const char *b)
     return str_eq(a, str_of(b));
 }
 
+bool str_ieq(struct str a, struct str b)
+{
+    size_t i = 0;
+    while (i < a.n && i < b.n && str_lower_char(a.p[i]) == str_lower_char(b.p[i])) {
+        i++;
+    }
+    return i == a.n && i == b.n;
+}
+
 bool str_ieqs(struct str a, const char *b)
 {
     size_t i = 0;
@@ -101,12 +110,25 @@ struct str str_base_name(struct str path)
     return str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
 }
 
+bool str_is_listed(struct str word, struct str list, char sep)
+{
+    for (struct str one; str_split(&list, sep, &one);) {
+        if (str_eq(word, one)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool str_among(struct str word, const char *words)
 {
-    struct str rest = str_of(words);
-    struct str one;
-    while (str_split(&rest, ' ', &one)) {
-        if (str_eq(word, one)) {
+    return str_is_listed(word, str_of(words), ' ');
+}
+
+bool str_iamong(struct str word, const char *words)
+{
+    for (struct str rest = str_of(words), one; str_split(&rest, ' ', &one);) {
+        if (str_ieq(word, one)) {
             return true;
         }
     }
@@ -123,6 +145,20 @@ bool str_split(struct str *rest, char sep, struct str *ret_piece)
     *ret_piece = str_slice(*rest, 0, n);
     *rest = str_slice(*rest, n + 1, SIZE_MAX);
     return true;
+}
+
+struct str str_take_word(struct str *rest)
+{
+    struct str word;
+    size_t n = 0;
+
+    *rest = str_trim(*rest);
+    while (n < rest->n && rest->p[n] != ' ' && rest->p[n] != '\t') {
+        n++;
+    }
+    word = str_slice(*rest, 0, n);
+    *rest = str_slice(*rest, n, rest->n);
+    return word;
 }
 
 int str_copy(char *dst, size_t cap, struct str s)
@@ -200,7 +236,7 @@ int str_i64(struct str s, int64_t *ret)
     return 0;
 }
 
-static int hex_digit(char c)
+int str_hex_digit(char c)
 {
     if (c >= '0' && c <= '9') {
         return c - '0';
@@ -218,7 +254,7 @@ int str_hex_u64(struct str s, uint64_t *ret)
         return -EINVAL;
     }
     for (size_t i = 0; i < s.n; i++) {
-        int digit = hex_digit(s.p[i]);
+        int digit = str_hex_digit(s.p[i]);
         if (digit < 0) {
             return -EINVAL;
         }
@@ -484,12 +520,12 @@ int str_unhex(struct str s, void *dst, size_t n)
         return -EINVAL;
     }
     for (size_t i = 0; i < s.n; i++) {
-        if (hex_digit(s.p[i]) < 0) {
+        if (str_hex_digit(s.p[i]) < 0) {
             return -EINVAL;
         }
     }
     for (size_t i = 0; i < n; i++) {
-        out[i] = (uint8_t)(hex_digit(s.p[2 * i]) * 16 + hex_digit(s.p[2 * i + 1]));
+        out[i] = (uint8_t)(str_hex_digit(s.p[2 * i]) * 16 + str_hex_digit(s.p[2 * i + 1]));
     }
     return 0;
 }
@@ -610,6 +646,41 @@ bool str_is_printable(struct str s)
     return true;
 }
 
+bool str_is_graphic(struct str s)
+{
+    return str_is_printable(s) && str_find(s, ' ') < 0;
+}
+
+bool str_has_control(struct str s)
+{
+    for (size_t i = 0; i < s.n; i++) {
+        if ((unsigned char)s.p[i] < ' ' || s.p[i] == 0x7f) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool str_has_only(struct str s, const char *set)
+{
+    for (size_t i = 0; i < s.n; i++) {
+        if (s.p[i] == '\0' || strchr(set, s.p[i]) == NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool str_is_alnum_or(struct str s, const char *more)
+{
+    for (size_t i = 0; i < s.n; i++) {
+        if (!str_is_alnum_char(s.p[i]) && (s.p[i] == '\0' || strchr(more, s.p[i]) == NULL)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 bool str_is_utf8(struct str s)
 {
     return str_utf8_span(s) == s.n;
@@ -651,18 +722,8 @@ const char *str_nearer(struct str written, const char *best, const char *other)
 
 bool str_is_name(struct str s)
 {
-    static const char first[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
-
-    if (s.n == 0 || s.n > STR_NAME_MAX || s.p[0] == '\0' || strchr(first, s.p[0]) == NULL) {
-        return false;
-    }
-    for (size_t i = 1; i < s.n; i++) {
-        char c = s.p[i];
-        if (c == '\0' || (strchr(first, c) == NULL && strchr("._-", c) == NULL)) {
-            return false;
-        }
-    }
-    return true;
+    return s.n != 0 && s.n <= STR_NAME_MAX && str_is_alnum_char(s.p[0]) &&
+           str_is_alnum_or(s, "._-");
 }
 
 bool str_matches_one(struct str s, struct str pattern)

@@ -26,12 +26,21 @@ static inline char str_lower_char(char c)
     return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
 }
 
+static inline bool str_is_alnum_char(char c)
+{
+    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
+}
+
+/* The value of a hex digit in either case, or -1. */
+int str_hex_digit(char c);
+
 struct str str_of(const char *s);                          /* NULL gives an empty slice */
 struct str str_slice(struct str s, size_t from, size_t n); /* clamped */
 bool str_eq(struct str a, struct str b);
 bool str_eqs(struct str a, const char *b);
-bool str_ieqs(struct str a, const char *b); /* ASCII case folded */
-int str_cmp(struct str a, struct str b);    /* as memcmp, shorter first */
+bool str_ieq(struct str a, struct str b); /* ASCII case folded */
+bool str_ieqs(struct str a, const char *b);
+int str_cmp(struct str a, struct str b); /* as memcmp, shorter first */
 bool str_starts(struct str s, const char *prefix);
 bool str_ends(struct str s, const char *suffix);
 bool str_contains(struct str s, const char *part);
@@ -43,9 +52,14 @@ ptrdiff_t str_rfind(struct str s, char c);
 struct str str_base_name(struct str path);
 /* Is it one of these words, which single blanks divide? */
 bool str_among(struct str word, const char *words);
+bool str_iamong(struct str word, const char *words); /* ASCII case folded */
+/* Is it one of the pieces of the list, which `sep` divides? */
+bool str_is_listed(struct str word, struct str list, char sep);
 /* Takes the piece before the next `sep` off *rest. False when *rest was used up. "a,,b" gives three
  * pieces, "" none; a `sep` at the end adds no empty piece. */
 bool str_split(struct str *rest, char sep, struct str *ret_piece);
+/* Takes the next word off *rest; blanks and tabs divide words. Empty when there is none. */
+struct str str_take_word(struct str *rest);
 
 /* Copies into dst[cap] with a NUL. -ENAMETOOLONG when it does not fit, -EINVAL when s holds a NUL;
  * dst is then "". */
@@ -90,6 +104,14 @@ bool str_matches(struct str s, struct str patterns);
 
 /* Only ASCII from the blank to the tilde? Such a text can be the value of a header. */
 bool str_is_printable(struct str s);
+bool str_is_graphic(struct str s);  /* the same without the blank */
+bool str_has_control(struct str s); /* a byte below the blank, or DEL */
+/* Is each byte one of `set`? An empty text passes this test and the next. */
+#define STR_DIGITS "0123456789"
+#define STR_HEX_DIGITS STR_DIGITS "abcdefABCDEF"
+bool str_has_only(struct str s, const char *set);
+/* Is each byte an ASCII letter, a digit or one of `more`? */
+bool str_is_alnum_or(struct str s, const char *more);
 /* Valid UTF-8 without NUL? */
 bool str_is_utf8(struct str s);
 /* Length of the longest front part of which that is true. */

@@ -165,21 +165,6 @@ void token_scopes_write(struct buf *out, unsigned set)
     }
 }
 
-static bool is_word(char c)
-{
-    return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-}
-
-static bool made_of(struct str s, const char *more)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        if (!is_word(s.p[i]) && (s.p[i] == '\0' || strchr(more, s.p[i]) == NULL)) {
-            return false;
-        }
-    }
-    return true;
-}
-
 bool token_is_jwt(struct str text)
 {
     size_t dots = 0;
@@ -187,19 +172,19 @@ bool token_is_jwt(struct str text)
     for (size_t i = 0; i < text.n; i++) {
         dots += text.p[i] == '.' ? 1 : 0;
     }
-    return dots == 2 && made_of(text, "._-") && !str_starts(text, mark);
+    return dots == 2 && str_is_alnum_or(text, "._-") && !str_starts(text, mark);
 }
 
 bool token_name_ok(struct str name)
 {
     /* Names appear in logs, so refuse a token that was pasted in place of a name. */
-    return name.n > 0 && name.n < TOKEN_NAME_CAP && is_word(name.p[0]) && made_of(name, "._@-") &&
-           !has_mark(name);
+    return name.n > 0 && name.n < TOKEN_NAME_CAP && str_is_alnum_char(name.p[0]) &&
+           str_is_alnum_or(name, "._@-") && !has_mark(name);
 }
 
 bool token_prefix_ok(struct str prefix)
 {
-    return prefix.n > 0 && prefix.n < TOKEN_PREFIX_CAP && made_of(prefix, "._/-");
+    return prefix.n > 0 && prefix.n < TOKEN_PREFIX_CAP && str_is_alnum_or(prefix, "._/-");
 }
 
 bool token_has(const struct token *t, unsigned needs)
@@ -279,19 +264,6 @@ bool token_expired(const struct token *t, int64_t now_us)
     return t->expires_us != 0 && now_us >= t->expires_us;
 }
 
-/* Consumes the next word of a line. Returns false at the end of the line. */
-static bool word_next(struct str *rest, struct str *ret)
-{
-    *rest = str_trim(*rest);
-    size_t n = 0;
-    while (n < rest->n && rest->p[n] != ' ' && rest->p[n] != '\t') {
-        n++;
-    }
-    *ret = str_slice(*rest, 0, n);
-    *rest = str_slice(*rest, n, rest->n);
-    return n > 0;
-}
-
 static int take_option(struct str word, struct token *t, bool *hashed, struct err *e)
 {
     if ((str_starts(word, "prefix=") || str_starts(word, "tenant=")) && t->prefix[0] == '\0') {
@@ -348,16 +320,16 @@ int token_line_parse(struct str line, struct token *ret, struct err *e)
     if (str_find(line, '\n') >= 0) {
         return err_say(e, -EINVAL, "a token's entry must be a single line");
     }
-    (void)word_next(&line, &word);
+    word = str_take_word(&line);
     if (!token_name_ok(word)) {
         return err_say(e, -EINVAL,
                        "a token's name must have 1 to 64 letters, digits, '.', '_', '@', '-' "
                        "and begin with a letter or digit");
     }
     (void)str_copy(t->name, sizeof(t->name), word);
-    (void)word_next(&line, &word);
+    word = str_take_word(&line);
     int r = token_scopes_parse(word, &t->scopes, e);
-    while (r == 0 && word_next(&line, &word)) {
+    while (r == 0 && (word = str_take_word(&line)).n != 0) {
         r = take_option(word, t, &hashed, e);
     }
     if (r == 0 && !hashed) {

@@ -36,19 +36,14 @@ bool api_audit_id(struct str line, struct ulid *ret)
            ulid_parse(str_slice(line, strlen(LINE_START), ULID_TEXT_LEN), ret) == 0;
 }
 
-static bool has(struct str line, const char *text)
-{
-    return memmem(line.p, line.n, text, strlen(text)) != NULL;
-}
-
 bool api_audit_matches(const struct api_audit_filter *f, struct str line)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
     /* Names and methods need no JSON escapes, so a substring search rejects most lines without
      * parsing. */
-    if (!has(line, f->token) || !has(line, f->method) ||
-        (strpbrk(f->text, "\"\\") == NULL && !has(line, f->text)) ||
+    if (!str_contains(line, f->token) || !str_contains(line, f->method) ||
+        (strpbrk(f->text, "\"\\") == NULL && !str_contains(line, f->text)) ||
         json_parse(line.p, line.n, NULL, &doc, NULL) != 0) {
         return false;
     }

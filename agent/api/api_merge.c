@@ -16,14 +16,6 @@ const struct json_limits api_merge_limits = { .depth_max = 64,
 
 /* ---- helpers ---- */
 
-static struct str text_of(const struct json *obj, const char *key)
-{
-    struct str s = { NULL, 0 };
-
-    (void)json_str(json_get(obj, key), &s);
-    return s;
-}
-
 static void partial_write(struct json_w *w, const struct api_part *parts, size_t n)
 {
     json_kv_arr(w, "partial");
@@ -88,7 +80,7 @@ static const struct json *greatest(const struct json **heads, size_t n, size_t *
 
     for (size_t i = 0; i < n; i++) {
         if (heads[i] != NULL &&
-            (best == NULL || str_cmp(text_of(heads[i], "id"), text_of(best, "id")) > 0)) {
+            (best == NULL || str_cmp(json_slice(heads[i], "id"), json_slice(best, "id")) > 0)) {
             best = heads[i];
             *ret_at = i;
         }
@@ -112,12 +104,12 @@ static const struct json *take_newest(const struct json **heads, size_t n)
 {
     size_t at = 0;
     const struct json *v = greatest(heads, n, &at);
-    const struct str id = text_of(v, "id");
+    const struct str id = json_slice(v, "id");
 
     /* Skip duplicates: two nodes may both own a run while they disagree about which nodes are
      * alive. */
     for (size_t k = 0; v != NULL && k < n; k++) {
-        bool same = k == at || (heads[k] != NULL && str_eq(text_of(heads[k], "id"), id));
+        bool same = k == at || (heads[k] != NULL && str_eq(json_slice(heads[k], "id"), id));
         heads[k] = same ? heads[k]->next : heads[k];
     }
     return v;
@@ -135,7 +127,7 @@ static bool newest_write(struct json_w *w, const char *key, const struct api_par
     json_kv_arr(w, key);
     for (size_t i = 0; i < limit && (v = take_newest(heads, n)) != NULL; i++) {
         json_w_value(w, v);
-        *ret_last = text_of(v, "id");
+        *ret_last = json_slice(v, "id");
     }
     bool more = take_newest(heads, n) != NULL;
     json_w_end(w);
@@ -173,10 +165,10 @@ static void runs_write(struct json_w *w, const char *key, const struct api_part 
     bool more = newest_write(w, key, parts, n, limit, &last);
 
     for (size_t i = 0; i < n; i++) {
-        more = more || text_of(parts[i].root, "next").p != NULL;
+        more = more || json_slice(parts[i].root, "next").n != 0;
     }
     json_w_key(w, "next");
-    if (more && last.p != NULL) {
+    if (more && last.n != 0) {
         json_w_str(w, last);
     } else {
         json_w_null(w);
@@ -350,8 +342,7 @@ static void jobs_group(struct job_groups *g, const struct api_part *parts, size_
 
     for (size_t i = 0; i < n; i++) {
         for (const struct json *v = json_first(parts[i].root, "jobs"); v != NULL; v = v->next) {
-            struct str name = text_of(v, "name");
-            struct job_group *group = group_of(g, name.p != NULL ? name : STR(""));
+            struct job_group *group = group_of(g, json_slice(v, "name"));
             if (group == NULL) {
                 continue;
             }
@@ -434,12 +425,7 @@ static void cluster_write_row(struct json_w *w, const struct api_part *parts, si
     json_kv_obj(w, "cluster");
     json_kv_u64(w, "nodes", n);
     json_kv_u64(w, "answered", alive);
-    for (const struct json *m = own != NULL ? own->child : NULL; m != NULL; m = m->next) {
-        if (!str_eqs(m->key, "nodes") && !str_eqs(m->key, "answered")) {
-            json_w_keystr(w, m->key);
-            json_w_value(w, m);
-        }
-    }
+    json_w_members(w, own, "nodes answered");
     json_w_end(w);
 }
 
@@ -474,7 +460,7 @@ static const struct json *find_revision(const char *key, const struct api_part *
         const uint64_t number = json_count(v, "revision");
         if (number > json_count(best, "revision") ||
             (number == json_count(best, "revision") &&
-             str_cmp(text_of(v, "updated_at"), text_of(best, "updated_at")) > 0)) {
+             str_cmp(json_slice(v, "updated_at"), json_slice(best, "updated_at")) > 0)) {
             best = v;
         }
     }
@@ -503,8 +489,7 @@ void api_merge(struct buf *out, enum api_merge how, const char *key, const struc
 {
     struct json_w w;
 
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     switch (how) {
     case API_MERGE_ALL:
     case API_MERGE_NODES:

@@ -52,14 +52,7 @@ static bool is_ipv4(struct str host, uint64_t ret[4])
  * name, which has no colon. */
 static bool is_ipv6(struct str host)
 {
-    for (size_t i = 0; i < host.n; i++) {
-        char c = host.p[i];
-        bool hex = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F');
-        if (!hex && c != ':' && c != '.') {
-            return false;
-        }
-    }
-    return str_find(host, ':') >= 0;
+    return str_has_only(host, STR_HEX_DIGITS ":.") && str_find(host, ':') >= 0;
 }
 
 static void host_take(char dst[256], const char *addr)
@@ -123,28 +116,13 @@ bool api_host_named(const char *names, struct str text)
     return false;
 }
 
-static bool host_eq(struct str a, struct str b)
-{
-    if (a.n != b.n) {
-        return false;
-    }
-    for (size_t i = 0; i < a.n; i++) {
-        char x = a.p[i] >= 'A' && a.p[i] <= 'Z' ? (char)(a.p[i] + 32) : a.p[i];
-        char y = b.p[i] >= 'A' && b.p[i] <= 'Z' ? (char)(b.p[i] + 32) : b.p[i];
-        if (x != y) {
-            return false;
-        }
-    }
-    return true;
-}
-
 bool api_origin_ok(struct str origin, struct str host)
 {
     if (str_starts(origin, "http://")) {
-        return host_eq(str_slice(origin, 7, origin.n), host);
+        return str_ieq(str_slice(origin, 7, origin.n), host);
     }
     if (str_starts(origin, "https://")) {
-        return host_eq(str_slice(origin, 8, origin.n), host);
+        return str_ieq(str_slice(origin, 8, origin.n), host);
     }
     return false;
 }
@@ -262,14 +240,7 @@ bool api_key_ok(struct str key)
 
 bool api_request_id_ok(struct str id)
 {
-    for (size_t i = 0; i < id.n; i++) {
-        char c = id.p[i];
-        bool word = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        if (!word && (c == '\0' || strchr("._:=+/@-", c) == NULL)) {
-            return false;
-        }
-    }
-    return id.n >= 1 && id.n <= 128;
+    return id.n >= 1 && id.n <= 128 && str_is_alnum_or(id, "._:=+/@-");
 }
 
 int api_if_match(struct str value, uint32_t *ret_revision)
@@ -298,7 +269,7 @@ bool api_type_is_json(struct str type)
         return false;
     }
     for (char *p = low; *p != '\0'; p++) {
-        *p = *p >= 'A' && *p <= 'Z' ? (char)(*p + 32) : *p;
+        *p = str_lower_char(*p);
     }
     return strcmp(low, "application/json") == 0 || str_ends(str_of(low), "+json");
 }

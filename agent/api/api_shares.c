@@ -42,11 +42,6 @@ void api_shares_write_first_target(struct buf *out, const struct api_shares_args
     write_target(out, a->target, num_min(a->limit, a->limit / nodes + 1), "limit");
 }
 
-static size_t count_elements(const struct json *page, const char *key)
-{
-    return json_first(page, key) != NULL ? json_get(page, key)->count : 0;
-}
-
 static bool has_more(const struct json *page)
 {
     return json_flag(page, "more") || json_slice(page, "next").n != 0;
@@ -75,9 +70,10 @@ static void plan_list(const char *key, const struct api_part *parts, size_t n, s
     if (first == 0 || rounds + 1 == API_SHARES_ROUNDS) {
         return;
     }
-    const bool has_all = ranks[first] > 1 && ranks[first] == count_elements(parts[first].root, key);
+    const bool has_all =
+        ranks[first] > 1 && ranks[first] == json_list(parts[first].root, key)->count;
     for (size_t i = 1; i < n; i++) {
-        const size_t sent = count_elements(parts[i].root, key);
+        const size_t sent = json_list(parts[i].root, key)->count;
         if (i == first) {
             const size_t expected = sent * extra[i] / ranks[i];
             extra[i] = num_min(extra[i], expected > sent ? expected : sent);
@@ -108,7 +104,7 @@ static void plan_lists(const struct api_shares_args *a, const struct api_part *p
                 write_target(&targets[i], a->target, a->limit, "limit jobs ids");
             }
             (void)buf_addf(&targets[i], "%s%.*s:%zu", is_first ? "&jobs=" : ",", STR_ARG(list->key),
-                           count_elements(pages[i].root, "runs") + extra[i]);
+                           json_list(pages[i].root, "runs")->count + extra[i]);
         }
     }
 }
@@ -130,16 +126,9 @@ void api_shares_plan_round(const struct api_shares_args *a, const struct api_par
             write_target(&targets[i], a->target, extra[i], "limit after counts");
             (void)buf_addf(&targets[i], "&after=%.*s", STR_ARG(json_slice(parts[i].root, "next")));
         } else if (extra[i] != 0) { /* without a cursor, the member begins its list again */
-            write_target(&targets[i], a->target, count_elements(parts[i].root, a->key) + extra[i],
+            write_target(&targets[i], a->target, json_list(parts[i].root, a->key)->count + extra[i],
                          "limit");
         }
-    }
-}
-
-static void write_elements(struct json_w *w, const struct json *page, const char *key)
-{
-    for (const struct json *v = json_first(page, key); v != NULL; v = v->next) {
-        json_w_value(w, v);
     }
 }
 
@@ -168,8 +157,8 @@ void api_shares_join_responses(struct buf *out, const struct api_shares_args *a,
         json_w_keystr(&w, m->key);
         if (is_list && a->how == API_MERGE_RUNS) {
             json_w_arr(&w);
-            write_elements(&w, earlier, a->key);
-            write_elements(&w, later, a->key);
+            json_w_elements(&w, json_get(earlier, a->key));
+            json_w_elements(&w, json_get(later, a->key));
             json_w_end(&w);
         } else if (is_list && a->how == API_MERGE_LISTS && m->type == JSON_OBJECT) {
             write_newer_members(&w, m, newer);

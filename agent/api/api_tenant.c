@@ -280,8 +280,7 @@ void api_tenant_show_node(const struct api_tenant *t, struct str node, struct bu
     json_w_begin(&w, out);
     JSON_EACH (m, root) {
         if (str_among(m->key, common)) {
-            json_w_keystr(&w, m->key);
-            json_w_value(&w, m);
+            json_w_member(&w, m);
         }
     }
     own_write(t, &w, root, "volumes", "name");

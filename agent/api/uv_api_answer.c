@@ -266,12 +266,7 @@ void api_answer_without(struct api_call *c, const struct answer_error *error, st
         return;
     }
     json_w_begin(&w, &b);
-    JSON_EACH (m, json_root(doc)) {
-        if (!str_among(m->key, words)) {
-            json_w_keystr(&w, m->key);
-            json_w_value(&w, m);
-        }
-    }
+    json_w_members(&w, json_root(doc), words);
     json_w_end(&w);
     api_send_json(c, 200, &b);
 }

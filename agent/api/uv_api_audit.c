@@ -49,24 +49,21 @@ static bool is_submit(const struct http1_head *head)
             api_invoke_is_path(head->path));
 }
 
-static bool has(struct str path, const char *part)
-{
-    return memmem(path.p, path.n, part, strlen(part)) != NULL;
-}
-
 static bool is_audited(const struct api_call *c)
 {
     const struct str path = c->head->path;
 
     if (is_read(c->head->method)) {
         return str_eqs(c->head->method, "GET") &&
-               (c->route != NULL ? c->route->shows_data : api_is_iron(c) && has(path, "/tasks/"));
+               (c->route != NULL ? c->route->shows_data
+                                 : api_is_iron(c) && str_contains(path, "/tasks/"));
     }
     if (c->route != NULL && c->route->is_keystrokes) {
         return false;
     }
     /* Blob uploads are not audited: they have no visible effect until the manifest is pushed. */
-    return !api_is_registry(c) || str_eqs(c->head->method, "DELETE") || has(path, "/manifests/");
+    return !api_is_registry(c) || str_eqs(c->head->method, "DELETE") ||
+           str_contains(path, "/manifests/");
 }
 
 /* Does a write to this path of IronWorker's API change codes, schedules or credentials? */
@@ -79,7 +76,7 @@ static bool is_iron_change(struct str path)
             return false;
         }
     }
-    return str_among(segment, "codes schedules credentials") && !has(path, "/cancel_all");
+    return str_among(segment, "codes schedules credentials") && !str_contains(path, "/cancel_all");
 }
 
 static enum api_audit_kind classify_request(const struct api_call *c)

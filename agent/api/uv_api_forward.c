@@ -97,29 +97,17 @@ static const struct member *choose_member(const struct forward *f)
 
 /* ---- headers ---- */
 
-static bool is_among(struct str name, const char *names)
-{
-    char text[32];
-
-    for (struct str rest = str_of(names), word; str_split(&rest, ' ', &word);) {
-        if (word.n == name.n && str_copy(text, sizeof text, word) == 0 && str_ieqs(name, text)) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static bool is_connection_header(struct str name)
 {
-    return is_among(name, "Connection Content-Length Keep-Alive Transfer-Encoding Upgrade");
+    return str_iamong(name, "Connection Content-Length Keep-Alive Transfer-Encoding Upgrade");
 }
 
 static bool is_request_header_dropped(const struct api_call *c, struct str name)
 {
     return is_connection_header(name) ||
-           is_among(name, "Host Expect Agent-Hop Agent-Node Agent-Can-Wait " API_CLIENT_HEADER
-                          " " API_CLIENT_RUN_HEADER) ||
-           (c->socket != NULL && is_among(name, "Authorization X-Amz-Security-Token"));
+           str_iamong(name, "Host Expect Agent-Hop Agent-Node Agent-Can-Wait " API_CLIENT_HEADER
+                            " " API_CLIENT_RUN_HEADER) ||
+           (c->socket != NULL && str_iamong(name, "Authorization X-Amz-Security-Token"));
 }
 
 static void add_request_headers(const struct api_call *c, struct http_call *up)
@@ -168,7 +156,7 @@ static void relay_head(void *arg, struct http_call *up, const struct http1_head 
 
     for (size_t i = 0; i < head->headers_len; i++) {
         const struct http1_header *h = &head->headers[i];
-        if (!is_connection_header(h->name) && !is_among(h->name, "Date Server") &&
+        if (!is_connection_header(h->name) && !str_iamong(h->name, "Date Server") &&
             str_copy(name, sizeof name, h->name) == 0) {
             http_res_headerf(req, name, "%.*s", STR_ARG(h->value));
         }

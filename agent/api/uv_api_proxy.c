@@ -267,16 +267,8 @@ bool api_proxy_node(struct api_call *c)
 /* Is this a header that the relaying node writes itself, or that is not for the client? */
 static bool is_hop_header(struct str name)
 {
-    static const char *const names[] = { "Connection",        "Content-Length",
-                                         "Content-Type",      "Date",
-                                         "Keep-Alive",        "Server",
-                                         "Transfer-Encoding", API_REPLY_HEADER };
-    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
-        if (str_ieqs(name, names[i])) {
-            return true;
-        }
-    }
-    return false;
+    return str_iamong(name, "Connection Content-Length Content-Type Date Keep-Alive Server "
+                            "Transfer-Encoding " API_REPLY_HEADER);
 }
 
 static void on_reply_head(void *arg, struct http_call *up, const struct http1_head *head)

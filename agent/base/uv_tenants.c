@@ -23,21 +23,11 @@ const char *base_tenant_of(const struct node *n, struct str name)
     return longest;
 }
 
-static bool is_listed(struct str list, const char *prefix)
-{
-    for (struct str one; str_split(&list, ',', &one);) {
-        if (str_eqs(one, prefix)) {
-            return true;
-        }
-    }
-    return false;
-}
-
 void base_tenants_write(const struct node *n, struct buf *out)
 {
     for (size_t i = 0; n->tokens != NULL && i < token_table_len(n->tokens); i++) {
         const struct token *t = token_table_at(n->tokens, i);
-        if (t->tenant && !is_listed(buf_str(out), t->prefix)) {
+        if (t->tenant && !str_is_listed(str_of(t->prefix), buf_str(out), ',')) {
             (void)buf_addf(out, "%s,", t->prefix);
         }
     }

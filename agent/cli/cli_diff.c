@@ -25,11 +25,8 @@ bool cli_documents_same(const struct json *a, const struct json *b)
 /* Appends the value as compact JSON; nothing if it is missing or null. */
 static void write_value(struct buf *out, const struct json *value)
 {
-    struct json_w w;
-
     if (value != NULL && value->type != JSON_NULL) {
-        json_w_init(&w, out, false);
-        json_w_value(&w, value);
+        json_format(out, value);
     }
 }
 

@@ -47,14 +47,7 @@ void cli_each_write_word(struct str word, struct str line, struct buf *out)
 
 bool cli_each_is_plain(struct str line)
 {
-    for (size_t i = 0; i < line.n; i++) {
-        const char c = line.p[i];
-        const bool is_letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        if (!is_letter && !(c >= '0' && c <= '9') && str_find(STR("_./:@+-"), c) < 0) {
-            return false;
-        }
-    }
-    return line.n != 0;
+    return line.n != 0 && str_is_alnum_or(line, "_./:@+-");
 }
 
 /* What is open at a position of a script. A mistake here can split the line into words, or leave

@@ -226,8 +226,6 @@ bool cli_run_matches(struct str id, struct str abbreviated);
  * release understand, and returns dst. It returns any other text unchanged. */
 enum { CLI_DURATION_CAP = 64 };
 const char *cli_duration(const char *text, char dst[CLI_DURATION_CAP]);
-/* Percent-encodes all but unreserved characters. If slash is true, '/' is kept as well. */
-void cli_escape_url(struct buf *out, struct str s, bool slash);
 /* Percent-encodes only the characters that a query must not contain: "a=1&b=x y" keeps = and &. */
 void cli_escape_query(struct buf *out, struct str s);
 /* Guesses the Content-Type of a web hook's body: form data or JSON. Returns NULL for an empty body.
@@ -326,11 +324,9 @@ struct cli_view {
  * that it must be converted. Returns 0 or -EINVAL. */
 int cli_format_parse(const char *text, enum cli_format *ret, bool *ret_yaml, struct err *e);
 /* Read a member of a JSON object, with a default if it is missing. */
-struct str cli_json_str(const struct json *o, const char *key); /* default: "" */
-double cli_json_num(const struct json *o, const char *key);     /* default: 0 */
-int64_t cli_json_time(const struct json *o, const char *key);   /* microseconds; default: 0 */
-bool cli_json_null(const struct json *o, const char *key);      /* absent or null */
-const struct json *cli_json_list(const struct json *o, const char *key); /* default: [] */
+double cli_json_num(const struct json *o, const char *key);   /* default: 0 */
+int64_t cli_json_time(const struct json *o, const char *key); /* microseconds; default: 0 */
+bool cli_json_null(const struct json *o, const char *key);    /* absent or null */
 /* Prints the document as indented JSON, with a final newline. */
 void cli_view_json(struct cli_view *v, const struct json *root);
 /* Each view prints one response of the API. List views take the whole response ({"runs": […]}). */

@@ -165,13 +165,3 @@ const char *cli_duration(const char *text, char dst[CLI_DURATION_CAP])
 {
     return str_duration_plain(str_of(text), dst, CLI_DURATION_CAP) == 0 ? dst : text;
 }
-
-void cli_escape_url(struct buf *out, struct str s, bool slash)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        unsigned char c = (unsigned char)s.p[i];
-        bool plain = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-                     c == '-' || c == '.' || c == '_' || c == '~' || (slash && c == '/');
-        (void)(plain ? buf_addc(out, (char)c) : buf_addf(out, "%%%02X", c));
-    }
-}

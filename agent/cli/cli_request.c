@@ -14,13 +14,13 @@
  * registry have "code" and "message" instead. */
 static void add_error(const struct json *item, struct buf *text)
 {
-    struct str field = cli_json_str(item, "field");
-    struct str why = cli_json_str(item, "detail");
+    struct str field = json_slice(item, "field");
+    struct str why = json_slice(item, "detail");
     if (field.n > 0) {
         cli_text_safe(text, field);
         (void)buf_adds(text, ": ");
     } else if (why.n == 0) {
-        why = cli_json_str(item, "message");
+        why = json_slice(item, "message");
     }
     cli_text_safe(text, why);
 }
@@ -62,13 +62,13 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
     AUTO_BUF struct buf text = BUF_INIT(1024);
     if (json_parse(body.p, body.n, NULL, &doc, &bad) == 0) {
         const struct json *root = json_root(doc);
-        struct str detail = cli_json_str(root, "detail");
-        cli_text_safe(&text, detail.n > 0 ? detail : cli_json_str(root, "title"));
+        struct str detail = json_slice(root, "detail");
+        cli_text_safe(&text, detail.n > 0 ? detail : json_slice(root, "title"));
         const struct json *errors = json_get(root, "errors");
         if (errors != NULL && errors->type == JSON_ARRAY) {
             add_errors(errors, &text);
         }
-        if (code != NULL && str_copy(code, 64, cli_json_str(root, "code")) != 0) {
+        if (code != NULL && str_copy(code, 64, json_slice(root, "code")) != 0) {
             code[0] = '\0';
         }
         doc = json_free(doc);
@@ -416,14 +416,7 @@ int cli_submit_document(const struct cli_args *a, const char *step_dir, struct b
 
 bool cli_run_ended(const struct json *run)
 {
-    static const char *const ends[] = { "succeeded", "failed", "timed_out", "cancelled", "lost" };
-    struct str state = cli_json_str(run, "state");
-    for (size_t i = 0; i < ARRAY_LEN(ends); i++) {
-        if (str_eqs(state, ends[i])) {
-            return true;
-        }
-    }
-    return false;
+    return str_among(json_slice(run, "state"), "succeeded failed timed_out cancelled lost");
 }
 
 /* Returns a signal's name such as "SIGKILL", or NULL if it is unknown. */
@@ -451,9 +444,9 @@ static const char *signal_name(int64_t number)
 static void why_of(const struct json *run, const char *text, struct buf *why)
 {
     (void)buf_adds(why, "run ");
-    cli_text_safe(why, cli_json_str(run, "id"));
+    cli_text_safe(why, json_slice(run, "id"));
     (void)buf_addf(why, " %s", text);
-    struct str detail = cli_json_str(run, "detail");
+    struct str detail = json_slice(run, "detail");
     if (detail.n > 0) {
         (void)buf_adds(why, ": ");
         cli_text_safe(why, detail);
@@ -462,8 +455,8 @@ static void why_of(const struct json *run, const char *text, struct buf *why)
 
 int cli_run_exit(const struct json *run, struct buf *why)
 {
-    struct str state = cli_json_str(run, "state");
-    struct str reason = cli_json_str(run, "reason");
+    struct str state = json_slice(run, "state");
+    struct str reason = json_slice(run, "reason");
     int64_t code = -1;
     int64_t signal = 0;
     (void)json_int(json_get(run, "exit_code"), &code);
@@ -501,11 +494,11 @@ int cli_run_exit(const struct json *run, struct buf *why)
          * worker (a program that serves many runs) are only in the run's "detail", also when the
          * worker never started. No program knows why it has no network, or that its work was cut
          * off. */
-        if (cli_json_str(run, "detail").n != 0 &&
+        if (json_slice(run, "detail").n != 0 &&
             (!cli_json_null(run, "worker") || cli_json_null(run, "started_at") ||
-             str_contains(cli_json_str(run, "detail"), RUN_DETAIL_NO_NETWORK) ||
-             str_contains(cli_json_str(run, "detail"), LIMITS_GRACE_PASSED) ||
-             str_contains(cli_json_str(run, "detail"), RUN_DETAIL_NO_ROUTE))) {
+             str_contains(json_slice(run, "detail"), RUN_DETAIL_NO_NETWORK) ||
+             str_contains(json_slice(run, "detail"), LIMITS_GRACE_PASSED) ||
+             str_contains(json_slice(run, "detail"), RUN_DETAIL_NO_ROUTE))) {
             why_of(run, "failed", why);
         }
         return (int)code; /* the program's own code, including a shell's 126 and 127 */

@@ -173,14 +173,6 @@ int cli_table_render(const struct cli_table *t, const struct cli_view *v)
     return buf_error(v->out);
 }
 
-const struct json *cli_json_list(const struct json *o, const char *key)
-{
-    static const struct json none = { .type = JSON_ARRAY };
-    const struct json *list = json_get(o, key);
-
-    return list != NULL && list->type == JSON_ARRAY ? list : &none;
-}
-
 const struct json *cli_next_by_rank(const struct json *array, const struct json *last,
                                     double (*rank)(const struct json *))
 {

@@ -105,14 +105,7 @@ void cli_text_json(struct buf *out, size_t from)
 
 void cli_text_shell(struct buf *out, struct str word)
 {
-    static const char plain[] = "%+,-./:=@_";
-    bool quoted = word.n == 0;
-    for (size_t i = 0; i < word.n; i++) {
-        char c = word.p[i];
-        bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
-        quoted = quoted || !(letter || (c != '\0' && strchr(plain, c) != NULL));
-    }
-    if (!quoted) {
+    if (word.n != 0 && str_is_alnum_or(word, "%+,-./:=@_")) {
         (void)buf_addstr(out, word);
         return;
     }

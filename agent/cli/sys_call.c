@@ -2,11 +2,12 @@
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"
+#include "common/form.h"
 
 void cli_target(struct buf *target, const char *before, struct str name, const char *after)
 {
     (void)buf_adds(target, before);
-    cli_escape_url(target, name, false);
+    form_encode(target, name);
     (void)buf_adds(target, after);
 }
 
@@ -15,7 +16,7 @@ void cli_target_add(struct buf *target, const char *name, const char *value)
     if (value != NULL) {
         bool first = strchr(buf_cstr(target), '?') == NULL;
         (void)buf_addf(target, "%c%s=", first ? '?' : '&', name);
-        cli_escape_url(target, str_of(value), false);
+        form_encode(target, str_of(value));
     }
 }
 

@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
+#include "common/form.h"
 
 enum { PAGE = 1000, PARTIAL_MAX = 1024 * 1024 };
 
@@ -28,7 +29,7 @@ static bool is_unwanted(const struct cli_ctx *ctx, const struct cli_pages *p,
     /* An ended debug run says "succeeded" whatever its command did, so it does not belong in a
      * selection by state. */
     return strstr(p->target, "state=") != NULL && json_get(item, "debug") != NULL &&
-           str_eqs(cli_json_str(item, "state"), "succeeded");
+           str_eqs(json_slice(item, "state"), "succeeded");
 }
 
 /* Removes the unwanted elements from a page. Returns their number. */
@@ -97,7 +98,7 @@ static int read_pages(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_f
         const size_t dropped = filter_page(ctx, p, root);
         const struct json *list = json_get(root, p->key);
         size_t got = list != NULL && list->type == JSON_ARRAY ? list->count : 0;
-        struct str next = cli_json_str(root, "next");
+        struct str next = json_slice(root, "next");
         const bool is_last = next.n == 0 || got + dropped == 0;
         rc = got != 0 || (have == 0 && is_last) ? fn(ctx, root, arg, e) : 0;
         if (rc != 0 || is_last) {
@@ -105,7 +106,7 @@ static int read_pages(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_f
         }
         have += got;
         buf_reset(&after);
-        cli_escape_url(&after, next, false);
+        form_encode(&after, next);
     }
     return 1;
 }
@@ -124,13 +125,6 @@ struct showing {
     bool begun;
 };
 
-static void members_write(struct json_w *w, const struct json *root, const char *key)
-{
-    for (const struct json *item = json_first(root, key); item != NULL; item = item->next) {
-        json_w_value(w, item);
-    }
-}
-
 /* Returns a page as YAML. Later pages omit the line with the list's key, so that they continue the
  * first page's document. */
 static struct str page_as_yaml(struct cli_ctx *ctx, const struct showing *s,
@@ -140,7 +134,7 @@ static struct str page_as_yaml(struct cli_ctx *ctx, const struct showing *s,
 
     json_w_begin(&w, &ctx->out);
     json_kv_arr(&w, s->pages->key);
-    members_write(&w, root, s->pages->key);
+    json_w_elements(&w, json_get(root, s->pages->key));
     json_w_end(&w);
     json_w_end(&w);
     ctx->yaml_documents = 0;
@@ -163,7 +157,7 @@ static int page_show(struct cli_ctx *ctx, const struct json *root, void *arg, st
             json_w_obj(&s->json);
             json_kv_arr(&s->json, s->pages->key);
         }
-        members_write(&s->json, root, s->pages->key);
+        json_w_elements(&s->json, json_get(root, s->pages->key));
         cli_text_json(&ctx->out, 0);
     }
     struct str text = ctx->yaml ? page_as_yaml(ctx, s, root) : buf_str(&ctx->out);
@@ -233,14 +227,13 @@ int cli_show_list(struct cli_ctx *ctx, const char *target,
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
-    bool more = false;
 
     if (cli_get(ctx, target, &doc, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     view(&ctx->view, json_root(doc));
     int code = cli_print(ctx, CLI_EXIT_OK);
-    (void)json_bool(json_get(json_root(doc), "more"), &more);
+    const bool more = json_flag(json_root(doc), "more");
     if (more && code == CLI_EXIT_OK && !cli_args_has(&ctx->args, "limit")) {
         (void)cli_fail(0, "the list is cut short: %s", advice);
     }

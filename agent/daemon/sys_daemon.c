@@ -34,6 +34,7 @@
 #include "common/sys/sys_outbound.h"
 #include "common/sys/sys_root_login.h"
 #include "common/sys/sys_settings.h"
+#include "common/sys/sys_sock.h"
 #include "common/sys/sys_user.h"
 
 enum { BACKLOG = 4096 };
@@ -85,20 +86,6 @@ static const struct sandbox_unpack_ops unpack_ops = { .decompress = decompress,
 
 /* ---- sockets ---- */
 
-/* Retries bind() for a second. After a kill -9, the previous launcher's children may still hold its
- * socket while they exit. */
-static int bind_patiently(int fd, const struct addrinfo *to)
-{
-    const struct timespec pause = { .tv_nsec = 50 * 1000 * 1000 };
-    int rc = bind(fd, to->ai_addr, to->ai_addrlen);
-
-    for (int i = 0; rc != 0 && errno == EADDRINUSE && i < 20; i++) {
-        (void)nanosleep(&pause, NULL);
-        rc = bind(fd, to->ai_addr, to->ai_addrlen);
-    }
-    return rc;
-}
-
 static int listen_on(const char *addr, int *ret_fd, struct err *e)
 {
     char host[256];
@@ -121,7 +108,8 @@ static int listen_on(const char *addr, int *ret_fd, struct err *e)
     }
     AUTO_FD int fd = socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) != 0 ||
-        bind_patiently(fd, found) != 0 || listen(fd, BACKLOG) != 0) {
+        sys_bind_patiently(fd, found->ai_addr, found->ai_addrlen) != 0 ||
+        listen(fd, BACKLOG) != 0) {
         rc = err_set(e, -errno, "cannot listen on '%s' (http.listen)", addr);
     }
     freeaddrinfo(found);

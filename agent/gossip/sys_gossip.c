@@ -10,12 +10,12 @@
 
 #include "common/settings.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_sock.h"
 
 enum {
     BACKLOG = 512,
     RECEIVE_BYTES = 2 * 1024 * 1024,
     RECEIVE_LEAST = 64 * 1024,
-    WAIT_LIMIT = 20, /* retries of bind(), 50 ms apart */
     PORT_TRIES = 16,
 };
 
@@ -107,27 +107,13 @@ int gossip_sock_source(const struct gossip_addr *to, struct gossip_addr *ret)
     return gossip_sock_bound(fd, ret, NULL);
 }
 
-/* Retries bind() on EADDRINUSE: after a kill -9, the previous launcher's exiting children may still
- * hold the socket. */
-static int bind_patiently(int fd, const struct sockaddr *sa, socklen_t n)
-{
-    const struct timespec pause = { .tv_nsec = 50 * 1000 * 1000 };
-    int rc = bind(fd, sa, n);
-
-    for (int i = 0; rc != 0 && errno == EADDRINUSE && i < WAIT_LIMIT; i++) {
-        (void)nanosleep(&pause, NULL);
-        rc = bind(fd, sa, n);
-    }
-    return rc;
-}
-
 static int tcp_open(const struct addrinfo *ai, int *ret)
 {
     int one = 1;
     AUTO_FD int fd = socket(ai->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
 
     if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) != 0 ||
-        bind_patiently(fd, ai->ai_addr, ai->ai_addrlen) != 0 || listen(fd, BACKLOG) != 0) {
+        sys_bind_patiently(fd, ai->ai_addr, ai->ai_addrlen) != 0 || listen(fd, BACKLOG) != 0) {
         return -errno;
     }
     *ret = fd_take(&fd);
@@ -138,7 +124,7 @@ static int udp_open(const struct sockaddr *sa, socklen_t n, bool patient, int *r
 {
     AUTO_FD int fd = socket(sa->sa_family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
 
-    if (fd < 0 || (patient ? bind_patiently(fd, sa, n) : bind(fd, sa, n)) != 0) {
+    if (fd < 0 || (patient ? sys_bind_patiently(fd, sa, n) : bind(fd, sa, n)) != 0) {
         return -errno;
     }
     /* Use a large receive buffer, so that packets are not lost while the node is busy. */

@@ -302,7 +302,7 @@ static void write_sentence(struct json_w *w, const char *key, const char *text)
 
     for (size_t i = 0; i < len; i++) {
         shown[i] = text[i];
-        if (hardware_cdi_has_control((struct str){ text + i, 1 })) {
+        if (str_has_control((struct str){ text + i, 1 })) {
             shown[i] = '?';
         }
     }

@@ -182,7 +182,7 @@ static void add_variable(struct cdi_edits *d, struct str variable)
     struct str start = str_slice(variable, 0, (size_t)(equals + 1));
     size_t i = 0;
 
-    if (equals <= 0 || hardware_cdi_has_control(start)) {
+    if (equals <= 0 || str_has_control(start)) {
         hardware_cdi_out(d, "the variable '%.*s' does not have the form NAME=value",
                          CDI_SHOWN(variable));
         return;

@@ -54,16 +54,6 @@ struct str hardware_cdi_node_host(const struct json *node)
 
 /* ---- paths ---- */
 
-bool hardware_cdi_has_control(struct str s)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        if ((unsigned char)s.p[i] < ' ' || s.p[i] == 0x7f) {
-            return true;
-        }
-    }
-    return false;
-}
-
 const char *hardware_cdi_path(struct str path, char dst[CDI_PATH_CAP])
 {
     struct str part;
@@ -77,7 +67,7 @@ const char *hardware_cdi_path(struct str path, char dst[CDI_PATH_CAP])
     if (path.n > HARDWARE_CDI_PATH_MAX) {
         return "is longer than 511 bytes";
     }
-    if (hardware_cdi_has_control(path)) {
+    if (str_has_control(path)) {
         return "has a control character";
     }
     while (str_split(&path, '/', &part)) {
@@ -231,14 +221,8 @@ static int check_object(const struct json *object, const struct member *members,
  * them. */
 static bool is_word(struct str s, const char *inner)
 {
-    for (size_t i = 0; i < s.n; i++) {
-        char c = s.p[i];
-        bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        if (!plain && (i == 0 || i == s.n - 1 || str_find(str_of(inner), c) < 0)) {
-            return false;
-        }
-    }
-    return s.n != 0;
+    return s.n != 0 && str_is_alnum_char(s.p[0]) && str_is_alnum_char(s.p[s.n - 1]) &&
+           str_is_alnum_or(s, inner);
 }
 
 static int check_version(struct str version, struct err *e)

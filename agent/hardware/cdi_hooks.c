@@ -70,8 +70,7 @@ static void add_link(struct cdi_edits *d, struct str value)
     struct str target = str_slice(value, 0, colons != NULL ? (size_t)(colons - value.p) : 0);
     struct cdi_pair p = { .no_write = false };
 
-    if (target.n == 0 || hardware_cdi_has_control(target) ||
-        str_copy(p.from, sizeof p.from, target) != 0) {
+    if (target.n == 0 || str_has_control(target) || str_copy(p.from, sizeof p.from, target) != 0) {
         hardware_cdi_out(d, "the link '%.*s' does not have the form TARGET::LINK",
                          CDI_SHOWN(value));
     } else if (hardware_cdi_clean(d, "link", str_slice(value, target.n + 2, SIZE_MAX), p.at)) {
@@ -221,7 +220,7 @@ static void add_by_soname(struct cdi_edits *d, const struct cdi_pair *mount,
     struct cdi_pair p = { .no_write = false };
 
     if (soname.n == 0 || str_find(soname, '/') >= 0 || str_among(soname, ". ..") ||
-        hardware_cdi_has_control(soname) || !str_is_utf8(soname)) {
+        str_has_control(soname) || !str_is_utf8(soname)) {
         return;
     }
     int len =

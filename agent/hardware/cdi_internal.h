@@ -50,7 +50,6 @@ int hardware_cdi_name(const struct json *device, char dst[CDI_NAME_CAP]);
 const char *hardware_cdi_path(struct str path, char dst[CDI_PATH_CAP]);
 /* Returns the path that an element of deviceNodes has on the host. */
 struct str hardware_cdi_node_host(const struct json *node);
-bool hardware_cdi_has_control(struct str s);
 
 /* ---- cached queries about the host's files (cdi_lookup.c) ---- */
 

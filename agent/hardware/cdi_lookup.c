@@ -15,11 +15,7 @@ void hardware_cdi_lookups_init(struct cdi_lookups *l, const struct hardware_cdi_
 
 void hardware_cdi_lookups_release(struct cdi_lookups *l)
 {
-    struct cdi_lookup *look;
-    for (size_t i = 0; (look = map_next(&l->seen, &i)) != NULL;) {
-        mem_free(look);
-    }
-    map_release(&l->seen);
+    map_release_with_values(&l->seen);
 }
 
 struct cdi_lookup *hardware_cdi_lookup(struct cdi_lookups *l, const char *path)

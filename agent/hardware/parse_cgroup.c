@@ -22,33 +22,6 @@ static const struct {
     [HARDWARE_CGROUP_FREEZER] = { "freezer", NULL },
 };
 
-/* Takes the next word off *rest. Words are separated by spaces and tabs. */
-static struct str next_word(struct str *rest)
-{
-    struct str word;
-    size_t n = 0;
-
-    *rest = str_trim(*rest);
-    while (n < rest->n && rest->p[n] != ' ' && rest->p[n] != '\t') {
-        n++;
-    }
-    word = str_slice(*rest, 0, n);
-    *rest = str_slice(*rest, n, rest->n);
-    return word;
-}
-
-static bool list_has(struct str list, const char *name)
-{
-    struct str piece;
-
-    while (str_split(&list, ',', &piece)) {
-        if (str_eqs(piece, name)) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Parses /proc/cgroups, whose columns are "#subsys_name hierarchy num_cgroups enabled". Hierarchy 0
  * means that the controller is not used in cgroup v1. */
 void hardware_parse_cgroups(struct str text, struct hardware_facts *f)
@@ -57,8 +30,8 @@ void hardware_parse_cgroups(struct str text, struct hardware_facts *f)
 
     text = str_slice(text, 0, TEXT_MAX);
     while (str_split(&text, '\n', &line)) {
-        struct str name = next_word(&line);
-        struct str hierarchy = next_word(&line);
+        struct str name = str_take_word(&line);
+        struct str hierarchy = str_take_word(&line);
         uint64_t h = 0;
         if (str_u64_in(hierarchy, 1, UINT16_MAX, &h) != 0) {
             continue;
@@ -77,7 +50,7 @@ void hardware_parse_cgroup_controllers(struct str text, struct hardware_facts *f
     struct str rest = str_trim(str_slice(text, 0, TEXT_MAX));
 
     while (rest.n > 0) {
-        struct str name = next_word(&rest);
+        struct str name = str_take_word(&rest);
         for (size_t i = 0; i < HARDWARE_CGROUP_CONTROLLERS; i++) {
             if (controllers[i].v2 != NULL && str_eqs(name, controllers[i].v2) &&
                 f->cgroups[i].version == 0) {
@@ -109,13 +82,13 @@ bool hardware_parse_mountinfo(struct str text, struct hardware_facts *f, char *r
     while (str_split(&text, '\n', &line)) {
         struct str where = { NULL, 0 };
         for (unsigned i = 0; i < 5; i++) {
-            where = next_word(&line);
+            where = str_take_word(&line);
         }
-        while (line.n > 0 && !str_eqs(next_word(&line), "-")) {
+        while (line.n > 0 && !str_eqs(str_take_word(&line), "-")) {
         }
-        struct str type = next_word(&line);
-        (void)next_word(&line); /* the source */
-        struct str options = next_word(&line);
+        struct str type = str_take_word(&line);
+        (void)str_take_word(&line); /* the source */
+        struct str options = str_take_word(&line);
         if (where.n == 0) {
             continue;
         }
@@ -123,7 +96,7 @@ bool hardware_parse_mountinfo(struct str text, struct hardware_facts *f, char *r
             mount_note(f->cgroup2_mount, where);
         } else if (str_eqs(type, "cgroup")) {
             for (size_t i = 0; i < HARDWARE_CGROUP_CONTROLLERS; i++) {
-                if (list_has(options, controllers[i].v1)) {
+                if (str_is_listed(str_of(controllers[i].v1), options, ',')) {
                     mount_note(f->cgroups[i].mount, where);
                 }
             }
@@ -159,7 +132,7 @@ bool hardware_parse_cgroup_path(struct str text, unsigned version, const char *c
         struct str list = str_slice(rest, 0, (size_t)b);
         struct str path = str_slice(rest, (size_t)b + 1, rest.n);
         bool hit = version == 2 ? list.n == 0 && str_eqs(str_slice(line, 0, (size_t)a), "0")
-                                : list_has(list, controller);
+                                : str_is_listed(str_of(controller), list, ',');
         if (hit) {
             return str_starts(path, "/") && str_copy(dst, cap, path) == 0;
         }
@@ -187,7 +160,7 @@ uint32_t hardware_parse_cpu_max(struct str text)
     uint64_t quota = 0;
     uint64_t period = 0;
 
-    if (str_u64(next_word(&rest), &quota) != 0 || str_u64(next_word(&rest), &period) != 0) {
+    if (str_u64(str_take_word(&rest), &quota) != 0 || str_u64(str_take_word(&rest), &period) != 0) {
         return 0; /* no limit: "max 100000" */
     }
     return quota_milli(quota, period);

@@ -38,8 +38,6 @@ bool image_url_same(const struct image_url *a, const struct image_url *b);
  * may be the same as base. Returns 0 or -EINVAL. */
 int image_url_follow(const struct image_url *base, struct str location, struct image_url *ret,
                      struct err *e);
-/* Appends s with all but unreserved characters as %XX. */
-void image_url_escape(struct buf *out, struct str s);
 
 enum image_auth { IMAGE_AUTH_NONE, IMAGE_AUTH_BASIC, IMAGE_AUTH_BEARER };
 

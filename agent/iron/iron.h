@@ -52,8 +52,6 @@ void iron_code_id(struct str name, int64_t created_us, uint32_t revision, char d
 /* Writes a command line as a JSON array of words, or as a call of /bin/sh -c if it needs a shell.
  */
 int iron_command_write(struct json_w *w, struct str command, struct err *e);
-/* Appends s percent-encoded: all but letters, digits, '.', '_' and '-' become %XX. */
-void iron_escape(struct buf *out, struct str s);
 
 /* ---- iron_values.c ---- */
 

@@ -43,12 +43,7 @@ static int keep_members(struct json_w *w, const struct job *old, const struct se
     if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &doc, NULL) != 0) {
         return err_set(e, -E2BIG, "cannot build the job's document");
     }
-    JSON_EACH (v, json_root(doc)) {
-        if (!str_among(v->key, uploaded)) {
-            json_w_keystr(w, v->key);
-            json_w_value(w, v);
-        }
-    }
+    json_w_members(w, json_root(doc), uploaded);
     return 0;
 }
 
@@ -64,8 +59,7 @@ static int write_env(struct json_w *w, const struct json *env, struct err *e)
     json_kv_obj(w, "env");
     JSON_EACH (v, env) {
         if (v->type != JSON_NULL) {
-            json_w_keystr(w, v->key);
-            json_w_value(w, v);
+            json_w_member(w, v);
         }
     }
     json_w_end(w);

@@ -5,14 +5,9 @@
 #include "agent/iron/iron.h"
 #include "common/map.h"
 
-static bool is_alnum(char c)
-{
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
-}
-
 static bool is_plain(char c)
 {
-    return is_alnum(c) || c == '.' || c == '_' || c == '-';
+    return str_is_alnum_char(c) || c == '.' || c == '_' || c == '-';
 }
 
 bool iron_project_has(const struct iron_project *p, const char *name, const struct job *job)
@@ -52,7 +47,7 @@ int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JO
                        p->prefix);
     }
     for (size_t i = 0; i < code.n && n < STEM_MAX; i++) {
-        if (n == 0 ? is_alnum(code.p[i]) : is_plain(code.p[i])) {
+        if (n == 0 ? str_is_alnum_char(code.p[i]) : is_plain(code.p[i])) {
             text[n++] = code.p[i];
         } else if (n != 0 && (i == 0 || is_plain(code.p[i - 1]))) {
             text[n++] = '-';
@@ -144,15 +139,4 @@ int iron_command_write(struct json_w *w, struct str command, struct err *e)
     }
     json_w_end(w);
     return rc < 0 ? rc : 0;
-}
-
-void iron_escape(struct buf *out, struct str s)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        if (is_plain(s.p[i])) {
-            (void)buf_addc(out, s.p[i]);
-        } else {
-            (void)buf_addf(out, "%%%02X", (unsigned char)s.p[i]);
-        }
-    }
 }

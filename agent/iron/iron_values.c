@@ -99,13 +99,11 @@ int iron_read_time(const struct json *o, const char *key, int64_t *ret_us, struc
 int iron_read_blob(const struct json *o, const char *key, struct buf *out, struct err *e)
 {
     const struct json *v = member(o, key);
-    struct json_w w;
 
     if (v != NULL && v->type == JSON_STRING) {
         (void)buf_addstr(out, v->u.s);
     } else if (v != NULL) {
-        json_w_init(&w, out, false);
-        json_w_value(&w, v);
+        json_format(out, v);
     }
     if (buf_error(out) == -ENOBUFS) {
         return err_say(e, -EINVAL, "%s: has more than %zu bytes", key, out->max);

@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "agent/iron/uv_iron_internal.h"
+#include "common/form.h"
 
 enum { TASKS_PER_PAGE = 30, RUNS_PER_ASK = 500, ASKS_MAX = 40, TIME_MAX_S = INT32_MAX };
 
@@ -121,7 +122,7 @@ static void filter_label(const struct json *query, const char *key, struct buf *
 {
     if (json_text(query, key)[0] != '\0') {
         (void)buf_addf(out, "&label=%s%%3D", key);
-        iron_escape(out, str_of(json_text(query, key)));
+        form_encode(out, str_of(json_text(query, key)));
     }
 }
 
@@ -196,7 +197,7 @@ static void filter_date(const struct json *query, const char *key, const char *n
 {
     if (filter_time(query, key, name, 0, out, NULL) != 0) {
         (void)buf_addf(out, "&%s=", name);
-        iron_escape(out, str_of(json_text(query, key)));
+        form_encode(out, str_of(json_text(query, key)));
     }
 }
 

@@ -321,12 +321,7 @@ void iron_plan_stop(struct iron *x)
 
 void iron_plan_free(struct iron *x)
 {
-    struct entry *e;
-
-    for (size_t pos = 0; (e = map_next(&x->plan->entries, &pos)) != NULL;) {
-        mem_free(e);
-    }
-    map_release(&x->plan->entries);
+    map_release_with_values(&x->plan->entries);
     trigger_plan_free(x->plan->planner.plan);
     x->plan = mem_free(x->plan);
 }

@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "agent/iron/uv_iron_internal.h"
+#include "common/form.h"
 #include "common/mem.h"
 
 enum { SPEC_MAX = 2048 };
@@ -96,7 +97,7 @@ static void submit(struct iron_call *c, const struct iron_options *options, stru
     /* Omit ?spec= if the task has no options: the run then needs no document of its own. */
     if (!str_eqs(buf_str(&spec), "{\"labels\":{}}")) {
         (void)buf_adds(&target, "?spec=");
-        iron_escape(&target, buf_str(&spec));
+        form_encode(&target, buf_str(&spec));
     }
     INSIST(buf_error(&spec) == 0);
     INSIST(buf_error(&target) == 0);

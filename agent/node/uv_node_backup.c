@@ -49,10 +49,7 @@ static int write_row(const struct restoring *x, unsigned type, struct str value,
 
 static int text_of(const struct json *value, struct buf *out, struct err *e)
 {
-    struct json_w w;
-
-    json_w_init(&w, out, false);
-    json_w_value(&w, value);
+    json_format(out, value);
     return buf_error(out) == 0 ? 0 : err_say(e, -EINVAL, "value: is too long");
 }
 

@@ -364,11 +364,9 @@ void node_job_preview(struct node *n, const struct caller *caller, struct str na
     AUTO_BUF struct buf text = BUF_INIT(QUERY_TEXT_MAX);
     struct query *q = query_new(n, fn, arg);
     struct job *job = NULL;
-    struct json_w w;
 
     q->problems = mem_zalloc(sizeof *q->problems);
-    json_w_init(&w, &text, false);
-    json_w_value(&w, args->document);
+    json_format(&text, args->document);
     triggers_draft_init(n);
     /* The parser below reports mistakes in the document's own triggers. */
     (void)triggers_draft_add_job(n, name, json_given(args->document, "triggers"));

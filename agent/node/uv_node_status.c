@@ -172,10 +172,7 @@ static void cache_write(struct json_w *w, const char *node, const struct json *c
 {
     json_w_obj(w);
     json_kv_cstr(w, "node", node);
-    JSON_EACH (m, cache) {
-        json_w_keystr(w, m->key);
-        json_w_value(w, m);
-    }
+    json_w_members(w, cache, "");
     json_w_end(w);
 }
 
@@ -185,8 +182,7 @@ int node_caches(struct node *n, struct str job, struct str name, bool forget, st
     AUTO_JSON struct json_doc *doc = NULL;
     struct json_w w;
 
-    json_w_init(&w, &all, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &all);
     executor_data_json(n, &w);
     json_w_end(&w);
     int rc = buf_error(&all);
@@ -195,8 +191,7 @@ int node_caches(struct node *n, struct str job, struct str name, bool forget, st
     if (rc < 0) {
         return rc;
     }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     json_kv_arr(&w, "caches");
     for (const struct json *c = json_first(json_root(doc), "caches"); c != NULL; c = c->next) {
         if (run_filter_has_job(job, str_of(json_text(c, "job"))) &&
@@ -373,8 +368,7 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
     struct route_savings savings;
 
     q->state = c;
-    json_w_init(&q->json, &q->text, false);
-    json_w_obj(&q->json);
+    json_w_begin(&q->json, &q->text);
     json_kv_obj(&q->json, "cluster");
     json_kv_u64(&q->json, "nodes", 1);
     json_kv_cstr(&q->json, "version", version_number);

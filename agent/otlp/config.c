@@ -41,30 +41,15 @@ int otlp_endpoint_parse(struct str url, struct otlp_endpoint *ret, struct err *e
 
 static bool is_name(struct str name)
 {
-    for (size_t i = 0; i < name.n; i++) {
-        const char c = name.p[i];
-        if ((c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '-' &&
-            c != '_' && c != '.') {
-            return false;
-        }
-    }
-    return name.n != 0;
+    return name.n != 0 && str_is_alnum_or(name, "-_.");
 }
 
 /* Is this a header that only the agent may set? A duplicate would change the meaning of the
  * request. */
 static bool is_reserved(struct str name)
 {
-    static const char *const names[] = { "Host",       "Content-Length",   "Content-Type",
-                                         "Connection", "Content-Encoding", "Transfer-Encoding",
-                                         "User-Agent", "Expect",           "Upgrade" };
-
-    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
-        if (str_ieqs(name, names[i])) {
-            return true;
-        }
-    }
-    return false;
+    return str_iamong(name, "Host Content-Length Content-Type Connection Content-Encoding "
+                            "Transfer-Encoding User-Agent Expect Upgrade");
 }
 
 /* Copies s and a NUL to h->text at offset *used, advances *used, and returns the copy's offset. */

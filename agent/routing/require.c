@@ -13,8 +13,7 @@ struct require {
 
 static bool name_char(char c)
 {
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' ||
-           c == '-' || c == '_' || c == '/';
+    return str_is_alnum_char(c) || c == '.' || c == '-' || c == '_' || c == '/';
 }
 
 /* Parses "(a, b)" or "a, b", and returns the list without parentheses. It must have at least one

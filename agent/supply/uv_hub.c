@@ -58,15 +58,8 @@ static void format_pushed_key(const char *repository, char key[KEY_CAP])
 
 static bool is_official_image(const struct node *n, const char *repository)
 {
-    const struct str name = shorten_name(str_of(repository));
-
-    for (struct str rest = str_of(n->settings.registry.official_images), listed;
-         str_split(&rest, ',', &listed);) {
-        if (str_eq(listed, name)) {
-            return true;
-        }
-    }
-    return false;
+    return str_is_listed(shorten_name(str_of(repository)),
+                         str_of(n->settings.registry.official_images), ',');
 }
 
 static bool is_pushed_tag(const struct table_row_view *row)

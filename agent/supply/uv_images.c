@@ -68,8 +68,7 @@ static void on_pruned(void *arg, int status, const struct image_pruned *pruned, 
     struct json_w w;
 
     if (status == 0) {
-        json_w_init(&w, &q->text, false);
-        json_w_obj(&w);
+        json_w_begin(&w, &q->text);
         json_kv_u64(&w, "images", pruned->images);
         json_kv_u64(&w, "blobs", pruned->blobs);
         json_kv_u64(&w, "bytes", pruned->bytes);

@@ -625,8 +625,7 @@ void supply_programs_list(struct node *n, struct str list, struct buf *out)
         (void)buf_addstr(out, list);
         return;
     }
-    json_w_init(&w, out, false);
-    json_w_obj(&w);
+    json_w_begin(&w, out);
     JSON_EACH (member, json_root(doc)) {
         json_w_keystr(&w, member->key);
         if (!str_eqs(member->key, "images") || member->type != JSON_ARRAY) {
@@ -640,8 +639,7 @@ void supply_programs_list(struct node *n, struct str list, struct buf *out)
             struct str text;
             json_w_obj(&w);
             JSON_EACH (field, image) {
-                json_w_keystr(&w, field->key);
-                json_w_value(&w, field);
+                json_w_member(&w, field);
                 if (str_eqs(field->key, "digest") && json_str(field, &text) &&
                     digest_parse(text, &d, NULL) == 0) {
                     p = known(n, &d);

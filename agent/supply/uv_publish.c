@@ -257,8 +257,7 @@ static void on_images(void *arg, int status, struct str text, const struct err *
     if (images == NULL || images->type != JSON_ARRAY) {
         return;
     }
-    bool all = false;
-    (void)json_bool(json_get(json_root(doc), "all"), &all);
+    const bool all = json_flag(json_root(doc), "all");
     if (all) {
         unread_drop_all(n->supply->reported);
         tags_tick(n, images);

@@ -197,15 +197,10 @@ int table_new(const struct table_config *cfg, struct table **ret, struct err *e)
 
 static void free_streams(struct table *t)
 {
-    struct table_stream *s;
-
-    for (size_t i = 0; (s = map_next(&t->streams, &i)) != NULL;) {
-        mem_free(s);
-    }
     LIST_EACH_SAFE (i, &t->doubtful) {
         mem_free(LIST_ITEM(i, struct table_stream, bucket));
     }
-    map_release(&t->streams);
+    map_release_with_values(&t->streams);
 }
 
 struct table *table_free(struct table *t)

@@ -108,12 +108,7 @@ size_t table_section_wire_max(const struct table_stream *s)
 /* Checks that this is a valid member name: printable ASCII without spaces. */
 static bool name_is_fine(struct str name)
 {
-    bool fine = name.n >= 1 && name.n <= TABLE_NAME_MAX;
-
-    for (size_t i = 0; fine && i < name.n; i++) {
-        fine = name.p[i] > ' ' && name.p[i] < 0x7f;
-    }
-    return fine;
+    return name.n >= 1 && name.n <= TABLE_NAME_MAX && str_is_graphic(name);
 }
 
 void table_read_section(struct cur *c, struct table_section *ret)

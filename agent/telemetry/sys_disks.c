@@ -51,12 +51,7 @@ static bool is_known(struct str device)
 
 static bool is_device(struct str s)
 {
-    bool digits = s.n > 0 && s.n < sizeof(known.v[0].device);
-
-    for (size_t i = 0; i < s.n; i++) {
-        digits = digits && ((s.p[i] >= '0' && s.p[i] <= '9') || s.p[i] == ':');
-    }
-    return digits;
+    return s.n > 0 && s.n < sizeof(known.v[0].device) && str_has_only(s, STR_DIGITS ":");
 }
 
 /* A disk's position in its stack is fixed when the disk is created, so each disk is looked up only

@@ -46,13 +46,7 @@ static struct http_call *call_free(struct http_call *call)
 
 static bool method_repeats(const char *method)
 {
-    static const char *const safe[] = { "GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE" };
-    for (size_t i = 0; i < ARRAY_LEN(safe); i++) {
-        if (strcmp(method, safe[i]) == 0) {
-            return true;
-        }
-    }
-    return false;
+    return str_among(str_of(method), "GET HEAD OPTIONS TRACE PUT DELETE");
 }
 
 /* Starts the request's head with the request line, Host and, if needed, Proxy-Authorization and

@@ -4,6 +4,7 @@
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/uio.h>
+#include <time.h>
 
 #include "common/insist.h"
 #include "common/sys/sys_fd.h"
@@ -99,4 +100,16 @@ ssize_t sys_recv_fds(int sock, void *p, size_t n, int *ret_fds, size_t fds_max, 
     }
     *ret_fds_len = fds_len;
     return got;
+}
+
+int sys_bind_patiently(int fd, const struct sockaddr *sa, socklen_t n)
+{
+    const struct timespec pause = { .tv_nsec = 50 * 1000 * 1000 };
+    int rc = bind(fd, sa, n);
+
+    for (int i = 0; rc != 0 && errno == EADDRINUSE && i < 20; i++) {
+        (void)nanosleep(&pause, NULL);
+        rc = bind(fd, sa, n);
+    }
+    return rc;
 }

@@ -1,10 +1,11 @@
 /*
- * sys_sock - messages with descriptors over a SOCK_SEQPACKET pair.
+ * sys_sock - messages with descriptors over a SOCK_SEQPACKET pair, and a bind() that retries.
  */
 #ifndef COMMON_SYS_SOCK_H
 #define COMMON_SYS_SOCK_H
 
 #include <stddef.h>
+#include <sys/socket.h>
 #include <sys/types.h>
 
 enum { SYS_FDS_MAX = 64 }; /* descriptors in one message */
@@ -19,5 +20,9 @@ int sys_send_fds(int sock, const void *p, size_t n, const int *fds, size_t fds_l
  * descriptors than fds_max, is -EMSGSIZE: every descriptor of it is closed. */
 ssize_t sys_recv_fds(int sock, void *p, size_t n, int *ret_fds, size_t fds_max,
                      size_t *ret_fds_len);
+
+/* As bind(), but retries for a second while the address is in use. After a kill -9, the previous
+ * launcher's children may still hold its socket while they exit. */
+int sys_bind_patiently(int fd, const struct sockaddr *sa, socklen_t n);
 
 #endif

@@ -4,6 +4,7 @@
 
 #include "agent/cli/cli_doctor.h"
 #include "agent/cli/cli_internal.h"
+#include "common/form.h"
 #include "common/insist.h"
 #include "tests/lib/cases.h"
 
@@ -274,10 +275,10 @@ TEST(runs_by_a_part)
 TEST(url_escapes)
 {
     AUTO_BUF struct buf b = BUF_INIT(256);
-    cli_escape_url(&b, STR("a/b ?&\xc3\xa4~"), false);
+    form_encode(&b, STR("a/b ?&\xc3\xa4~"));
     assert_string_equal(buf_cstr(&b), "a%2Fb%20%3F%26%C3%A4~");
     buf_reset(&b);
-    cli_escape_url(&b, STR("a/b"), true);
+    form_encode_path(&b, STR("a/b"));
     assert_string_equal(buf_cstr(&b), "a/b");
 }
 

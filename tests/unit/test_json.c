@@ -479,3 +479,23 @@ TEST(a_byte_is_escaped_in_the_same_way_at_every_place_of_a_string)
         }
     }
 }
+
+TEST(parts_of_a_tree_are_copied)
+{
+    AUTO_JSON struct json_doc *doc = parse_ok("{\"a\": 1, \"b\": [2, 3], \"c\": null}");
+    const struct json *root = json_root(doc);
+    AUTO_BUF struct buf b = BUF_INIT(256);
+    struct json_w w;
+
+    json_w_begin(&w, &b);
+    json_w_members(&w, root, "a b");
+    json_w_members(&w, NULL, "");
+    json_w_members(&w, json_get(root, "b"), "");
+    json_kv_arr(&w, "d");
+    json_w_elements(&w, json_get(root, "b"));
+    json_w_elements(&w, root);
+    json_w_end(&w);
+    json_w_end(&w);
+    json_format(&b, json_list(root, "a"));
+    assert_string_equal(buf_cstr(&b), "{\"c\":null,\"d\":[2,3]}[]");
+}

@@ -316,3 +316,31 @@ TEST(distances)
     assert_int_equal(str_distance((struct str){ long_text, 64 }, (struct str){ long_text, 64 }), 0);
     assert_int_equal(str_distance((struct str){ long_text, 65 }, STR("x")), 99);
 }
+
+TEST(classes_of_bytes)
+{
+    assert_true(str_has_only(STR("0aF"), STR_HEX_DIGITS) && str_has_only(STR(""), ""));
+    assert_false(str_has_only(STR("0g"), STR_HEX_DIGITS) || str_has_only(STR("1\0"), STR_DIGITS));
+    assert_true(str_is_alnum_or(STR("aZ9.-"), "-."));
+    assert_false(str_is_alnum_or(STR("a_"), "-.") || str_is_alnum_or(STR("a\0"), "-."));
+    assert_false(str_is_alnum_or(STR("\xc3\xa4"), ""));
+    assert_true(str_is_graphic(STR("!~")));
+    assert_false(str_is_graphic(STR("a b")) || str_is_graphic(STR("\x7f")));
+    assert_false(str_is_graphic(STR("\xc3\xa4")));
+    assert_true(str_has_control(STR("a\t")) && str_has_control(STR("\x7f")));
+    assert_false(str_has_control(STR(" \xc3\xa4")));
+    assert_true(str_hex_digit('F') == 15 && str_hex_digit('g') == -1);
+}
+
+TEST(lists_of_words)
+{
+    struct str rest = STR(" a\t bc ");
+
+    assert_true(str_iamong(STR("HOST"), "Date Host"));
+    assert_false(str_iamong(STR("Hos"), "Date Host") || str_iamong(STR("Hosts"), "Date Host"));
+    assert_true(str_is_listed(STR("b c"), STR("a,b c"), ','));
+    assert_false(str_is_listed(STR("b"), STR("a,b c"), ','));
+    assert_true(str_eqs(str_take_word(&rest), "a"));
+    assert_true(str_eqs(str_take_word(&rest), "bc"));
+    assert_int_equal(str_take_word(&rest).n, 0);
+}

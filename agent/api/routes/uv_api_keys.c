@@ -131,12 +131,7 @@ bool api_join_may(struct api_call *c)
 
 static bool is_node_name(struct str name)
 {
-    for (size_t i = 0; i < name.n; i++) {
-        if (name.p[i] <= ' ' || name.p[i] > '~') {
-            return false;
-        }
-    }
-    return name.n != 0 && name.n < RUN_NODE_CAP;
+    return name.n != 0 && name.n < RUN_NODE_CAP && str_is_graphic(name);
 }
 
 /* Release 0.6.0 does not say whether it has data. It passes for a node with data of its own, once

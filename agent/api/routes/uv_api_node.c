@@ -162,8 +162,7 @@ void api_member_list(struct api_call *c)
 {
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
-    json_w_init(&w, &b, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &b);
     json_w_key(&w, "members");
     if (c->api->opt.members != NULL) {
         c->api->opt.members(c->api->opt.arg, &w);

@@ -462,15 +462,7 @@ void api_event_post(struct api_call *c)
 /* Checks that the value of WebHook-Request-Origin is a host name. */
 static bool origin_ok(struct str s)
 {
-    for (size_t i = 0; i < s.n; i++) {
-        char ch = s.p[i];
-        bool word =
-            (ch >= 'a' && ch <= 'z') || (ch >= 'A' && ch <= 'Z') || (ch >= '0' && ch <= '9');
-        if (!word && ch != '.' && ch != '-' && ch != ':') {
-            return false;
-        }
-    }
-    return s.n != 0 && s.n <= HOOK_ORIGIN_MAX;
+    return s.n != 0 && s.n <= HOOK_ORIGIN_MAX && str_is_alnum_or(s, ".-:");
 }
 
 /* Answers the OPTIONS request with which a CloudEvents sender asks whether it may deliver here;

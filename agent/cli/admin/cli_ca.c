@@ -8,13 +8,7 @@
 
 static bool serial_ok(struct str s)
 {
-    for (size_t i = 0; i < s.n; i++) {
-        bool hex = (s.p[i] >= '0' && s.p[i] <= '9') || (s.p[i] >= 'A' && s.p[i] <= 'F');
-        if (!hex) {
-            return false;
-        }
-    }
-    return s.n > 0 && s.n < CLI_CA_SERIAL_CAP;
+    return s.n > 0 && s.n < CLI_CA_SERIAL_CAP && str_has_only(s, STR_DIGITS "ABCDEF");
 }
 
 static int take_time(struct str text, int64_t *ret_s)

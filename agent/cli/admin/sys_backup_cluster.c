@@ -211,7 +211,7 @@ static int save_images(struct saving *s, const struct json *records, struct err 
     JSON_EACH (record, records) {
         char name[IMAGE_REF_CAP];
         struct image_ref ref;
-        int rc = image_ref_parse(cli_json_str(record, "name"), &ref, e);
+        int rc = image_ref_parse(json_slice(record, "name"), &ref, e);
         if (rc != 0) {
             return rc;
         }
@@ -277,7 +277,7 @@ static int save_kind(struct saving *s, const char *kind, size_t *ret_count, stru
         *ret_count += records->count;
         rc = put_entry(s, cli_backup_page_name(name, kind, page), buf_str(&text), e);
         rc = rc == 0 && strcmp(kind, "images") == 0 ? save_images(s, records, e) : rc;
-        const struct str next = cli_json_str(root, "next");
+        const struct str next = json_slice(root, "next");
         if (rc == 0 &&
             ((next.n != 0 && str_eqs(next, after)) || str_copy(after, sizeof after, next) != 0)) {
             rc = err_say(e, -EPROTO,
@@ -304,11 +304,7 @@ int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *sum
     }
     counts[BACKUP_IMAGES] -= s.missing;
     cli_backup_summary(summary, counts);
-    void *path;
-    for (size_t at = 0; (path = map_next(&s.blobs, &at)) != NULL;) {
-        mem_free(path);
-    }
-    map_release(&s.blobs);
+    map_release_with_values(&s.blobs);
     (void)digest_ctx_free(s.hash);
     *ret_missing = s.missing + (s.lacks_schedules ? 1 : 0);
     return rc;

@@ -21,7 +21,7 @@ static int fetch_keys(struct cli_ctx *ctx, struct seal_keys *ret, struct err *e)
     if (rc != 0) {
         return rc;
     }
-    const struct str text = cli_json_str(json_first(json_root(doc), "records"), "value");
+    const struct str text = json_slice(json_first(json_root(doc), "records"), "value");
     return seal_keys_parse(text, ret) == 0 ? 0 : err_say(e, -EPROTO, "the node has sent no key");
 }
 
@@ -90,11 +90,11 @@ void cli_backup_check_secret(void *secrets, struct str name, struct str sealed)
 
 static void check_record(struct backup_secrets *s, const struct json *record)
 {
-    const struct str name = cli_json_str(record, "name");
+    const struct str name = json_slice(record, "name");
     AUTO_MEM char *sealed = NULL;
     size_t len = 0;
 
-    if (s->keys.len != 0 && base64_decode(cli_json_str(record, "value"), &sealed, &len) == 0) {
+    if (s->keys.len != 0 && base64_decode(json_slice(record, "value"), &sealed, &len) == 0) {
         cli_backup_check_secret(s, name, (struct str){ sealed, len });
     } else if (s->keys.len != 0 || json_flag(record, "other_key")) {
         cli_restore_add_name(&s->locked, name);

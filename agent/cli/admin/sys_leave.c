@@ -71,8 +71,8 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
                 "node %.*s has not confirmed that it handed over its data (remaining: %s): %s",
                 STR_ARG(node), left, e.text);
         }
-        const struct str state = cli_json_str(json_root(doc), "state");
-        const struct str audit_error = cli_json_str(json_root(doc), "audit_error");
+        const struct str state = json_slice(json_root(doc), "state");
+        const struct str audit_error = json_slice(json_root(doc), "audit_error");
         heard_ms = now;
         describe(json_root(doc), left);
         if (audit_error.n != 0 && !str_eqs(state, "safe")) {
@@ -86,7 +86,7 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
         }
         if (str_eqs(state, "safe")) {
             await_stop(ctx, buf_cstr(&target), deadline_ms);
-            return report_left(ctx, node, cli_json_str(json_root(doc), "volume"));
+            return report_left(ctx, node, json_slice(json_root(doc), "volume"));
         }
         if (!str_eqs(state, "leaving")) {
             return cli_fail(CLI_EXIT_FAILED, "keep the disk of %.*s: %s (left: %s)", STR_ARG(node),
@@ -135,7 +135,7 @@ int cli_cmd_leave(struct cli_ctx *ctx)
             return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
         }
         const struct json *nodes = json_get(json_root(doc), "nodes");
-        node = cli_json_str(nodes != NULL ? nodes->child : NULL, "name");
+        node = json_slice(nodes != NULL ? nodes->child : NULL, "name");
     }
     if (deadline != NULL) {
         /* The last third is for handing the data over. */

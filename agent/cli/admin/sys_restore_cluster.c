@@ -43,7 +43,7 @@ static int old_key_read(struct restoring *r, const char *path, struct err *e)
 static void note_name(const struct restoring *r, struct buf *names, const struct json *record)
 {
     if (!r->check_only) {
-        cli_restore_add_name(names, cli_json_str(record, "name"));
+        cli_restore_add_name(names, json_slice(record, "name"));
     }
 }
 
@@ -55,10 +55,10 @@ static bool write_decrypted_secret(const struct restoring *r, const struct json 
     AUTO_BUF struct buf plain = BUF_INIT(CLI_ANSWER_MAX);
     AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
     AUTO_MEM char *sealed = NULL;
-    const struct str name = cli_json_str(record, "name");
+    const struct str name = json_slice(record, "name");
     size_t len = 0;
     const bool is_open =
-        r->old_keys.len != 0 && base64_decode(cli_json_str(record, "value"), &sealed, &len) == 0 &&
+        r->old_keys.len != 0 && base64_decode(json_slice(record, "value"), &sealed, &len) == 0 &&
         seal_keys_open(&r->old_keys, name, (struct str){ sealed, len }, &plain) >= 0 &&
         base64_encode(&text, plain.data, plain.len) == 0;
 
@@ -81,7 +81,7 @@ static int image_push(struct restoring *r, const struct json *record, struct err
     char path[IMAGE_BLOB_PATH_CAP];
     char name[IMAGE_REF_CAP];
     struct image_ref ref;
-    int rc = image_ref_parse(cli_json_str(record, "name"), &ref, e);
+    int rc = image_ref_parse(json_slice(record, "name"), &ref, e);
 
     if (rc != 0 || r->check_only) {
         return rc;
@@ -112,7 +112,7 @@ static int answer_note(struct restoring *r, const struct json *record, size_t ki
         (void)buf_addc(&r->paused, '\n');
     }
     if (json_flag(json_root(doc), "name_taken")) {
-        cli_text_safe(&name, cli_json_str(record, "name"));
+        cli_text_safe(&name, json_slice(record, "name"));
         /* Each cluster from `agent init` has these two of its own. */
         r->left_out += str_among(buf_str(&name), "root join") ? 0 : 1;
         (void)cli_fail(0, "token '%s' is left out: another token has its name or its hash",
@@ -123,7 +123,7 @@ static int answer_note(struct restoring *r, const struct json *record, size_t ki
         note_name(r, &r->secrets, record);
     }
     if (kind == BACKUP_TOKENS && !json_flag(json_root(doc), "existed")) {
-        cli_restore_note_token(&r->tokens, cli_json_str(record, "value"));
+        cli_restore_note_token(&r->tokens, json_slice(record, "value"));
     }
     return 1;
 }
@@ -202,7 +202,7 @@ static int page_restore(struct restoring *r, size_t kind, const char *member, st
     for (const struct json *v = json_first(json_root(doc), "records"); v != NULL; v = v->next) {
         rc = record_restore(r, kind, v, e);
         if (rc < 0) {
-            cli_text_safe(&name, cli_json_str(v, "name"));
+            cli_text_safe(&name, json_slice(v, "name"));
             return err_prefix(e, "%s, '%.100s'", cli_backup_kinds[kind], buf_cstr(&name));
         }
         r->counts[kind] += r->check_only ? 0 : (size_t)rc;

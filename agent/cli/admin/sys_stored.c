@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "agent/cli/sys_cli.h"
+#include "common/form.h"
 #include "common/settings.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_sqlite.h"
@@ -24,7 +25,7 @@ int cli_stored_open_restored(const char *data_dir, const char *name, sqlite3 **r
     AUTO_BUF struct buf uri = BUF_INIT(4 * SETTINGS_PATH_MAX);
 
     (void)buf_adds(&uri, "file:");
-    cli_escape_url(&uri, str_of(data_dir), false);
+    form_encode(&uri, str_of(data_dir));
     (void)buf_addf(&uri, "/db/%s?immutable=1", name);
     return sqlite3_open_v2(buf_cstr(&uri), ret, SQLITE_OPEN_READONLY | SQLITE_OPEN_URI, NULL);
 }

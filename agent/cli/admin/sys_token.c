@@ -234,7 +234,7 @@ static void row_of(struct cli_table *t, const struct json *token, int64_t now_us
     AUTO_BUF struct buf cell = BUF_INIT(4096);
     int64_t expires = cli_json_time(token, "expires_at");
     const struct json *scopes = json_get(token, "scopes");
-    cli_table_cell(t, CLI_BOLD, cli_json_str(token, "name"));
+    cli_table_cell(t, CLI_BOLD, json_slice(token, "name"));
     if (scopes != NULL && scopes->type == JSON_ARRAY) {
         JSON_EACH (scope, scopes) {
             struct str s;
@@ -243,7 +243,7 @@ static void row_of(struct cli_table *t, const struct json *token, int64_t now_us
         }
     }
     cli_table_cell(t, CLI_PLAIN, buf_str(&cell));
-    struct str prefix = cli_json_str(token, "prefix");
+    struct str prefix = json_slice(token, "prefix");
     const bool tenant = json_flag(token, "tenant");
     buf_reset(&cell);
     (void)buf_addf(&cell, "%.*s%s", STR_ARG(prefix), tenant ? " (tenant)" : "");
@@ -261,9 +261,9 @@ static void row_of(struct cli_table *t, const struct json *token, int64_t now_us
     buf_reset(&cell);
     cli_text_age(&cell, now_us, cli_json_time(token, "created_at"));
     cli_table_cell(t, CLI_PLAIN, buf_str(&cell));
-    struct str by = cli_json_str(token, "created_by");
+    struct str by = json_slice(token, "created_by");
     cli_table_cell(t, CLI_PLAIN, by.n > 0 ? by : STR("-"));
-    cli_table_cell(t, CLI_PLAIN, cli_json_str(token, "source"));
+    cli_table_cell(t, CLI_PLAIN, json_slice(token, "source"));
 }
 
 static int token_list(struct cli_ctx *ctx)
@@ -287,7 +287,7 @@ static int token_list(struct cli_ctx *ctx)
     if (list != NULL && list->type == JSON_ARRAY) {
         JSON_EACH (token, list) {
             if (names) {
-                cli_text_safe(&ctx->out, cli_json_str(token, "name"));
+                cli_text_safe(&ctx->out, json_slice(token, "name"));
                 (void)buf_addc(&ctx->out, '\n');
             } else {
                 row_of(&t, token, ctx->view.now_us);

@@ -5,6 +5,7 @@
 #include "agent/cli/sys_cli.h"
 #include "agent/hardware/hardware.h"
 #include "agent/image/origin.h"
+#include "common/form.h"
 #include "common/ids.h"
 #include "common/mem.h"
 #include "common/settings.h"
@@ -15,7 +16,7 @@ void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run)
 {
     AUTO_BUF struct buf why = BUF_INIT(2 * ERR_TEXT_MAX);
 
-    cli_text_safe(&why, cli_json_str(run, "outdated"));
+    cli_text_safe(&why, json_slice(run, "outdated"));
     if (why.len != 0 && !ctx->warned_of_outdated) {
         ctx->warned_of_outdated = true;
         (void)cli_fail(0, "warning: %s; add --current to use the job's current revision",
@@ -67,9 +68,9 @@ bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const
         warn_if_step_left_its_batch(ctx, run);
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {
-        cli_text_safe(&ctx->out, cli_json_str(root, "id"));
+        cli_text_safe(&ctx->out, json_slice(root, "id"));
         (void)buf_addc(&ctx->out, ' ');
-        cli_text_safe(&ctx->out, cli_json_str(root, "state"));
+        cli_text_safe(&ctx->out, json_slice(root, "state"));
         (void)buf_adds(&ctx->out,
                        is_cancel && !cli_run_ended(root) ? ", is being cancelled\n" : "\n");
     } else {
@@ -216,7 +217,7 @@ static int queue_post(struct cli_ctx *ctx, struct str job, bool pause)
 
     cli_target(&target, is_batch ? "/v1/batches/" : "/v1/jobs/", job, pause ? "/pause" : "/resume");
     (void)buf_addf(&triggers, "/v1/triggers/%s/", what);
-    cli_escape_url(&triggers, job, true);
+    form_encode_path(&triggers, job);
     if (cli_call(ctx, "POST", buf_cstr(&target), STR("{}"), &doc, NULL, &e) != 0 ||
         (cli_args_has(&ctx->args, "triggers") &&
          cli_call(ctx, "POST", buf_cstr(&triggers), STR("{}"), &none, NULL, &e) != 0)) {
@@ -269,9 +270,9 @@ int cli_node_post(struct cli_ctx *ctx, struct str node, const char *what, struct
     if (cli_call(ctx, "POST", buf_cstr(&target), body, &doc, NULL, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
-    cli_text_safe(&ctx->out, cli_json_str(json_root(doc), "name"));
+    cli_text_safe(&ctx->out, json_slice(json_root(doc), "name"));
     (void)buf_addc(&ctx->out, ' ');
-    cli_text_safe(&ctx->out, cli_json_str(json_root(doc), "state"));
+    cli_text_safe(&ctx->out, json_slice(json_root(doc), "state"));
     (void)buf_addc(&ctx->out, '\n');
     return cli_print(ctx, CLI_EXIT_OK);
 }
@@ -287,8 +288,8 @@ static bool is_seen(struct cli_ctx *ctx, const char *node, bool draining)
     }
     const struct json *nodes = json_get(json_root(doc), "nodes");
     for (const struct json *n = nodes != NULL ? nodes->child : NULL; n != NULL; n = n->next) {
-        if (str_eqs(cli_json_str(n, "name"), node)) {
-            return str_eqs(cli_json_str(n, "state"), "draining") == draining;
+        if (str_eqs(json_slice(n, "name"), node)) {
+            return str_eqs(json_slice(n, "state"), "draining") == draining;
         }
     }
     return true;

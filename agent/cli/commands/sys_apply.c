@@ -238,7 +238,7 @@ static void warn_of_batch(struct cli_ctx *ctx, const struct json *job)
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/batches?state=running&limit=1&job=", cli_json_str(job, "name"), "");
+    cli_target(&target, "/v1/batches?state=running&limit=1&job=", json_slice(job, "name"), "");
     const struct json *batch = cli_get(ctx, buf_cstr(&target), &doc, &e) == 0
                                    ? json_first(json_root(doc), "batches")
                                    : NULL;
@@ -255,7 +255,7 @@ void cli_warn_of_waiting(struct cli_ctx *ctx, const struct json *job)
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/runs?state=queued&limit=1&counts=true&job=", cli_json_str(job, "name"),
+    cli_target(&target, "/v1/runs?state=queued&limit=1&counts=true&job=", json_slice(job, "name"),
                "");
     if (json_get(job, "updated_at") != NULL) {
         cli_target_add(&target, "until", json_text(job, "updated_at"));

@@ -104,7 +104,7 @@ static int visit_documents(struct cli_set *s, const char *file, visit_fn *fn, st
 static int add_document(struct cli_set *s, const char *file, const struct json *document,
                         struct err *e)
 {
-    if (document->type != JSON_OBJECT || cli_json_str(document, "name").n == 0) {
+    if (document->type != JSON_OBJECT || json_slice(document, "name").n == 0) {
         const char *hint = find_foreign_hint(document);
         return err_say(e, -EINVAL, "a job's document must be an object with a \"name\"%s%s",
                        hint != NULL ? "; " : "", hint != NULL ? hint : "");

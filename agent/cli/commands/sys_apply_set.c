@@ -37,11 +37,7 @@ void cli_set_release(struct cli_set *s)
     free_documents(&s->registered);
     map_release(&s->jobs);
     buf_release(&s->installs);
-    char *image;
-    for (size_t at = 0; (image = map_next(&s->refreshed, &at)) != NULL;) {
-        mem_free(image);
-    }
-    map_release(&s->refreshed);
+    map_release_with_values(&s->refreshed);
 }
 
 void cli_set_write_age(const struct cli_set *s, struct buf *headers)
@@ -55,13 +51,11 @@ int cli_set_add(struct cli_set *s, const char *file, const struct json *document
     const struct json_limits limits = { .nodes_max = CLI_DOCUMENTS_MAX / 16, .keep_numbers = true };
     AUTO_BUF struct buf text = BUF_INIT(CLI_DOCUMENTS_MAX);
     struct cli_document *d = mem_zalloc(sizeof *d);
-    struct json_w w;
 
     list_init(&d->link);
     list_init(&d->order);
     list_push_back(file != NULL ? &s->documents : &s->registered, &d->link);
-    json_w_init(&w, &text, false);
-    json_w_value(&w, document);
+    json_format(&text, document);
     if (file != NULL) {
         d->file = mem_strdup(file);
         s->len++;
@@ -177,8 +171,7 @@ static void write_applied(struct cli_set *s, const struct cli_document *start,
             json_w_obj(w);
             JSON_EACH (m, json_root(prior->doc)) {
                 if (str_among(m->key, "name files triggers")) {
-                    json_w_keystr(w, m->key);
-                    json_w_value(w, m);
+                    json_w_member(w, m);
                 }
             }
             json_w_end(w);

@@ -11,6 +11,7 @@
 #include "agent/cli/cli_each.h"
 #include "agent/cli/sys_cli.h"
 #include "common/base64.h"
+#include "common/form.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -256,7 +257,7 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
 
     cli_target(&target, "/v1/jobs/", str_of(a->pos[0]), "/batches?batch=");
     int rc = write_rules(a, &text, e);
-    cli_escape_url(&target, buf_str(&text), false);
+    form_encode(&target, buf_str(&text));
     buf_reset(&text);
     /* Hide arguments with {} from the options that all runs share: each line of the body has its
      * own. */
@@ -269,7 +270,7 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
     }
     if (text.len != 0) {
         (void)buf_adds(&target, "&spec=");
-        cli_escape_url(&target, buf_str(&text), false);
+        form_encode(&target, buf_str(&text));
     }
     const struct cli_request req = { .method = "POST",
                                      .target = buf_cstr(&target),
@@ -281,10 +282,10 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
         return err_say(e, -ESTALE, "this idempotency key has started batch %s, which was deleted",
                        json_text(json_root(doc), "id"));
     }
-    if (rc == 0 && str_starts(cli_json_str(json_root(doc), "detail"), "then: ")) {
+    if (rc == 0 && str_starts(json_slice(json_root(doc), "detail"), "then: ")) {
         (void)cli_fail(0, "warning: %s", json_text(json_root(doc), "detail"));
     }
-    return rc != 0 ? rc : str_copy(b->id, sizeof b->id, cli_json_str(json_root(doc), "id"));
+    return rc != 0 ? rc : str_copy(b->id, sizeof b->id, json_slice(json_root(doc), "id"));
 }
 
 /* ---- the command ---- */

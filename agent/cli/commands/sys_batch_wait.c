@@ -77,7 +77,7 @@ static struct str member(const struct json *run, const char *stream, const char 
     char key[32];
 
     (void)snprintf(key, sizeof key, "%s%s", stream, form);
-    return cli_json_str(run, key);
+    return json_slice(run, key);
 }
 
 /* Prints a run's "output" or "log", as `stream` says. `run` is the node's line of JSON about the
@@ -88,7 +88,7 @@ static int show_stream(struct showing s, const struct json *run, const char *str
     const struct str coded = member(run, stream, "_base64");
     int rc;
 
-    if (req.target != NULL) {
+    if (req.target[0] != '\0') {
         int status;
         rc = cli_stream(s.batch->ctx, &req, show, &s, &status, e);
     } else if (coded.n != 0) {
@@ -128,8 +128,8 @@ static int show_run(struct batch *b, struct err *e)
     if (cli_json_null(run, "state")) {
         (void)buf_adds(&why, "its record and its output are gone (store.retention)");
         b->gone++;
-    } else if (!str_among(cli_json_str(run, "state"), "succeeded cancelled")) {
-        cli_text_safe(&why, cli_json_str(run, "detail"));
+    } else if (!str_among(json_slice(run, "state"), "succeeded cancelled")) {
+        cli_text_safe(&why, json_slice(run, "detail"));
         b->shown_failed++;
     } else if (!cli_json_null(run, "output_gone")) {
         (void)buf_adds(&why, "its output was lost with its node (store.replicate_output_bytes)");
@@ -297,7 +297,7 @@ static int wait(struct batch *b)
     if (rc == 1 && is_over(b)) {
         const struct json *end = json_root(b->state);
         double failed = failed_of(b);
-        if (failed < 1 && !str_eqs(cli_json_str(end, "state"), "succeeded")) {
+        if (failed < 1 && !str_eqs(json_slice(end, "state"), "succeeded")) {
             const char *detail = json_text(end, "detail");
             return cli_fail(CLI_EXIT_FAILED, "batch %s did not succeed: %s", b->id,
                             detail[0] != '\0' ? detail : json_text(end, "state"));

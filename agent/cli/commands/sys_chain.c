@@ -24,7 +24,7 @@ static void climb(struct cli_ctx *ctx, const struct json *run, struct json_doc *
 {
     for (size_t i = 1; i < DEPTH_MAX; i++) {
         AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-        struct str parent = cli_json_str(json_get(run, "cause"), "run");
+        struct str parent = json_slice(json_get(run, "cause"), "run");
         struct json_doc *doc = NULL;
         struct err e;
         cli_target(&target, "/v1/runs/", parent, "");
@@ -45,13 +45,10 @@ static int enter(struct chain *c, const struct json *run, struct err *e)
 
     json_w_obj(&c->w);
     json_kv_u64(&c->w, "depth", c->depth);
-    JSON_EACH (member, run) {
-        json_w_keystr(&c->w, member->key);
-        json_w_value(&c->w, member);
-    }
+    json_w_members(&c->w, run, "");
     json_w_end(&c->w);
     c->lines++;
-    cli_target(&target, "/v1/runs?limit=1000&parent=", cli_json_str(run, "id"), "");
+    cli_target(&target, "/v1/runs?limit=1000&parent=", json_slice(run, "id"), "");
     int rc = cli_get(c->ctx, buf_cstr(&target), &doc, e);
     if (rc == 0) {
         const struct json *runs = json_get(json_root(doc), "runs");

@@ -67,7 +67,7 @@ static int start(struct session *s, struct err *e)
         cli_target(&target, "/v1/runs/", str_of(run), "/debug");
         rc = cli_call(s->ctx, "POST", buf_cstr(&target), buf_str(&body), &doc, NULL, e);
     }
-    if (rc == 0 && str_copy(s->id, sizeof s->id, cli_json_str(json_root(doc), "id")) != 0) {
+    if (rc == 0 && str_copy(s->id, sizeof s->id, json_slice(json_root(doc), "id")) != 0) {
         return err_say(e, -EPROTO, "the node's answer names no run");
     }
     if (rc == 0) {
@@ -116,8 +116,8 @@ static int wait_for_node(struct session *s, struct err *e)
             return rc;
         }
         const struct json *run = json_root(doc);
-        if (str_among(cli_json_str(run, "state"), "running succeeded")) {
-            cli_target(&s->target, "/v1/nodes/", cli_json_str(run, "node"), "/terminals/");
+        if (str_among(json_slice(run, "state"), "running succeeded")) {
+            cli_target(&s->target, "/v1/nodes/", json_slice(run, "node"), "/terminals/");
             return buf_adds(&s->target, s->id);
         }
         if (cli_run_ended(run)) {
@@ -260,7 +260,7 @@ static void say_how_it_ended(struct session *s)
         }
         const struct json *run = json_root(doc);
         AUTO_BUF struct buf detail = BUF_INIT(2 * ERR_TEXT_MAX);
-        cli_text_safe(&detail, cli_json_str(run, "detail"));
+        cli_text_safe(&detail, json_slice(run, "detail"));
         if (cli_run_ended(run)) {
             if (detail.len != 0 && !str_starts(buf_str(&detail), "the session ended")) {
                 (void)cli_fail(0, "%s", buf_cstr(&detail));

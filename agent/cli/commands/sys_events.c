@@ -41,11 +41,11 @@ static void show(struct reader *r, struct str text)
     const struct json *ev = json_root(doc);
     const struct json *data = json_get(ev, "data");
     static const char *const members[] = { "subject", "job" };
-    cli_text_safe(out, cli_json_str(ev, "time"));
+    cli_text_safe(out, json_slice(ev, "time"));
     (void)buf_addc(out, ' ');
-    cli_text_safe(out, cli_json_str(ev, "type"));
+    cli_text_safe(out, json_slice(ev, "type"));
     for (size_t i = 0; i < ARRAY_LEN(members); i++) {
-        s = cli_json_str(ev, members[i]);
+        s = json_slice(ev, members[i]);
         if (s.n != 0) {
             (void)buf_addc(out, ' ');
             cli_text_safe(out, s);
@@ -53,7 +53,7 @@ static void show(struct reader *r, struct str text)
     }
     static const char *const details[] = { "reason", "node", "kind", "url", "detail" };
     for (size_t i = 0; data != NULL && data->type == JSON_OBJECT && i < ARRAY_LEN(details); i++) {
-        s = cli_json_str(data, details[i]);
+        s = json_slice(data, details[i]);
         if (s.n != 0 && !str_eqs(s, "none")) {
             (void)buf_addf(out, " %s=", details[i]);
             cli_text_safe(out, s);

@@ -82,7 +82,7 @@ static bool show_stream(struct cli_ctx *ctx, struct cli_view *v, struct str id, 
 /* Prints the last lines of the run's stderr, or of its stdout if those lines are blank. */
 static void show_log_end(struct cli_ctx *ctx, struct cli_view *v, const struct json *run)
 {
-    const struct str id = cli_json_str(run, "id");
+    const struct str id = json_slice(run, "id");
 
     if (cli_json_num(run, "log_bytes") > 0 && show_stream(ctx, v, id, 0, true)) {
         return;
@@ -94,7 +94,7 @@ static void show_log_end(struct cli_ctx *ctx, struct cli_view *v, const struct j
 
 static bool has_failed(const struct json *run)
 {
-    return str_among(cli_json_str(run, "state"), "failed timed_out lost");
+    return str_among(json_slice(run, "state"), "failed timed_out lost");
 }
 
 /* Prints a failed run's state, reason and detail, such as those of a timeout. Prints nothing if the
@@ -104,7 +104,7 @@ static void show_state(struct cli_view *v, const struct json *run)
     AUTO_BUF struct buf b = BUF_INIT(4096);
     const char *detail = json_text(run, "detail");
 
-    if (!str_eqs(cli_json_str(run, "reason"), "exit")) {
+    if (!str_eqs(json_slice(run, "reason"), "exit")) {
         (void)buf_addf(&b, "%s (%s)%s%s", json_text(run, "state"), json_text(run, "reason"),
                        detail[0] != '\0' ? ": " : "", detail);
         cli_view_lines(v, "its state", buf_str(&b));
@@ -118,13 +118,13 @@ static void show_batch_failure(struct cli_ctx *ctx, struct cli_view *v, const st
     AUTO_JSON struct json_doc *list = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/runs?batch=", cli_json_str(batch, "id"),
+    cli_target(&target, "/v1/runs?batch=", json_slice(batch, "id"),
                "&state=failed,timed_out,lost&limit=1");
     const struct json *run = cli_get(ctx, buf_cstr(&target), &list, &e) == 0
                                  ? json_first(json_root(list), "runs")
                                  : NULL;
     if (run != NULL) {
-        cli_view_lines(v, "failed run", cli_json_str(run, "id"));
+        cli_view_lines(v, "failed run", json_slice(run, "id"));
         show_state(v, run);
         show_log_end(ctx, v, run);
     }
@@ -136,9 +136,9 @@ static void show_description(struct cli_ctx *ctx, struct cli_view *v, const stru
     AUTO_JSON struct json_doc *job = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/jobs/", cli_json_str(run, "job"), "");
+    cli_target(&target, "/v1/jobs/", json_slice(run, "job"), "");
     if (!cli_json_null(run, "job") && cli_get(ctx, buf_cstr(&target), &job, &e) == 0) {
-        cli_view_lines(v, "description", cli_json_str(json_root(job), "description"));
+        cli_view_lines(v, "description", json_slice(json_root(job), "description"));
     }
 }
 
@@ -157,13 +157,13 @@ static void show_failed_run(struct cli_ctx *ctx, struct cli_view *v, const struc
 static bool show_failed_attempt(struct cli_ctx *ctx, struct cli_view *v, const struct json *run)
 {
     AUTO_BUF struct buf number = BUF_INIT(64);
-    const struct str id = cli_json_str(run, "id");
+    const struct str id = json_slice(run, "id");
     double attempt = 0;
 
-    JSON_EACH (a, cli_json_list(run, "attempts")) {
+    JSON_EACH (a, json_list(run, "attempts")) {
         attempt = has_failed(a) ? cli_json_num(a, "attempt") : attempt;
     }
-    if (attempt <= 0 || str_eqs(cli_json_str(run, "state"), "succeeded")) {
+    if (attempt <= 0 || str_eqs(json_slice(run, "state"), "succeeded")) {
         return false;
     }
     show_description(ctx, v, run);
@@ -182,11 +182,11 @@ static void show_failed_step(struct cli_ctx *ctx, struct cli_view *v, const stru
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
 
-    if (cli_get_pipeline(ctx, cli_json_str(run, "id"), &doc, &e) != 0 ||
-        str_eqs(cli_json_str(json_root(doc), "state"), "succeeded")) {
+    if (cli_get_pipeline(ctx, json_slice(run, "id"), &doc, &e) != 0 ||
+        str_eqs(json_slice(json_root(doc), "state"), "succeeded")) {
         return;
     }
-    JSON_EACH (step, cli_json_list(json_root(doc), "steps")) {
+    JSON_EACH (step, json_list(json_root(doc), "steps")) {
         const struct json *record = json_get(step, "run");
         if (record != NULL && has_failed(record) && !json_flag(step, "replaced")) {
             (void)buf_addf(&b, "%s, run %s", json_text(step, "job"), json_text(record, "id"));

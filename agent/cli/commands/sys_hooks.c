@@ -114,7 +114,6 @@ static int redeliver(struct cli_ctx *ctx, const char *id)
     struct err e = { 0 };
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    bool accepted = false;
 
     cli_target(&target, "/v1/deliveries/", str_of(id), "/redeliver");
     if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
@@ -125,12 +124,12 @@ static int redeliver(struct cli_ctx *ctx, const char *id)
         cli_view_json(&ctx->view, root);
         return cli_print(ctx, CLI_EXIT_OK);
     }
-    (void)json_bool(json_get(root, "accepted"), &accepted);
+    const bool accepted = json_flag(root, "accepted");
     if (!accepted) {
         return cli_fail(CLI_EXIT_FAILED, "%s: the redelivery started no run: %.*s", id,
-                        STR_ARG(cli_json_str(root, "detail")));
+                        STR_ARG(json_slice(root, "detail")));
     }
-    cli_text_safe(&ctx->out, cli_json_str(root, "id"));
+    cli_text_safe(&ctx->out, json_slice(root, "id"));
     (void)buf_addc(&ctx->out, '\n');
     return cli_print(ctx, CLI_EXIT_OK);
 }

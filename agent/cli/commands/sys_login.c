@@ -140,10 +140,10 @@ static void say_logged_in(struct cli_ctx *ctx, const char *name, const struct js
 
     (void)buf_addf(&ctx->out, "context/%s is the current one: ", name);
     cli_text_safe(&ctx->out, str_of(ctx->addr));
-    if (cli_json_str(me, "name").n != 0) {
+    if (json_slice(me, "name").n != 0) {
         const char *before = " (";
         (void)buf_adds(&ctx->out, " as ");
-        cli_text_safe(&ctx->out, cli_json_str(me, "name"));
+        cli_text_safe(&ctx->out, json_slice(me, "name"));
         for (const struct json *s = json_first(me, "scopes"); s != NULL && json_str(s, &scope);
              s = s->next) {
             (void)buf_adds(&ctx->out, before);

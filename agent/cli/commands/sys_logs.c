@@ -6,6 +6,7 @@
 
 #include "agent/cli/sys_cli.h"
 #include "agent/jobs/run.h"
+#include "common/form.h"
 #include "common/ids.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
@@ -147,7 +148,7 @@ static int fetch_run_state(struct cli_ctx *ctx, const char *run, struct sighting
         if (rc == 0 && json_uint(json_get(json_root(doc), "attempt"), UINT32_MAX, &ret->attempt)) {
             ret->is_batch = cli_batch_counts(json_root(doc)) != NULL;
             ret->has_ended = cli_run_ended(json_root(doc));
-            (void)str_copy(ret->state, sizeof ret->state, cli_json_str(json_root(doc), "state"));
+            (void)str_copy(ret->state, sizeof ret->state, json_slice(json_root(doc), "state"));
             return CLI_EXIT_OK;
         }
         if (await_new_owner(status, &owner_ms)) {
@@ -263,7 +264,7 @@ static int print_logs(struct cli_ctx *ctx, const char *run, const char *stream, 
     if (since != NULL) {
         char duration[CLI_DURATION_CAP];
         (void)buf_adds(&target, "since=");
-        cli_escape_url(&target, str_of(cli_duration(since, duration)), false);
+        form_encode(&target, str_of(cli_duration(since, duration)));
         (void)buf_adds(&target, "&");
     }
     if (follows && !cli_args_has(a, "attempt")) {
@@ -303,7 +304,7 @@ static int print_worker_log(struct cli_ctx *ctx, const struct json *worker)
                             of_runs[i]);
         }
     }
-    cli_target(&target, "/v1/workers/", cli_json_str(worker, "id"), "/logs");
+    cli_target(&target, "/v1/workers/", json_slice(worker, "id"), "/logs");
     return copy_stream(ctx, buf_cstr(&target), false, &bytes);
 }
 
@@ -332,7 +333,7 @@ static void suggest_all(struct cli_ctx *ctx, const char *run)
     word += str_starts(str_of(word), "job/") ? 4 : 0;
     (void)buf_addf(&target, "/v1/runs/%s", run);
     if (cli_get(ctx, buf_cstr(&target), &doc, &e) == 0 &&
-        str_eqs(cli_json_str(json_root(doc), "job"), word)) {
+        str_eqs(json_slice(json_root(doc), "job"), word)) {
         (void)cli_fail(0, "this is only the newest run of %s: add --all for all its runs", word);
     }
 }
@@ -541,7 +542,7 @@ int cli_cmd_files(struct cli_ctx *ctx)
                                        : "");
     if (one) {
         const struct str path = str_of(a->pos[1]);
-        cli_escape_url(&target, str_starts(path, "./") ? str_slice(path, 2, path.n) : path, true);
+        form_encode_path(&target, str_starts(path, "./") ? str_slice(path, 2, path.n) : path);
     }
     (void)buf_addf(&target, "?attempt=%llu", (unsigned long long)attempt);
     if (to != NULL) {

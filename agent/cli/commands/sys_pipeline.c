@@ -29,18 +29,18 @@ size_t cli_show_pipeline(struct cli_ctx *ctx, struct str run)
     size_t runs = 0;
 
     if (cli_get_pipeline(ctx, run, &doc, &e) != 0 ||
-        cli_json_list(json_root(doc), "steps")->count < 2) {
+        json_list(json_root(doc), "steps")->count < 2) {
         return 0;
     }
     (void)cli_get(ctx, "/v1/nodes", &nodes, &e); /* a tenant's token may not read them */
     cli_table_init(&t, cli_step_heads);
-    JSON_EACH (step, cli_json_list(json_root(doc), "steps")) {
+    JSON_EACH (step, json_list(json_root(doc), "steps")) {
         AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         AUTO_JSON struct json_doc *items = NULL;
         const struct json *record = json_get(step, "run");
         if (cli_batch_counts(record) != NULL) {
             cli_target(&target, "/v1/runs?limit=100&state=running,succeeded,failed&batch=",
-                       cli_json_str(record, "id"), "");
+                       json_slice(record, "id"), "");
             (void)cli_get(ctx, buf_cstr(&target), &items, &e);
         }
         cli_view_step_row(&ctx->view, &t, step, items != NULL ? json_root(items) : NULL,
@@ -212,7 +212,7 @@ static int print_output(struct wait *w, const struct json *run)
     struct err e;
     int status = 0;
 
-    cli_target(&target, "/v1/runs/", cli_json_str(run, "id"), "/output");
+    cli_target(&target, "/v1/runs/", json_slice(run, "id"), "/output");
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
     w->written = 0;
     do {
@@ -237,12 +237,12 @@ static int print_output(struct wait *w, const struct json *run)
  * order. Returns the exit code. */
 static int print_outputs(struct wait *w)
 {
-    const struct json *steps = cli_json_list(json_root(w->pipeline), "steps");
+    const struct json *steps = json_list(json_root(w->pipeline), "steps");
     int code = 0;
 
     for (const struct json *s = NULL;
          code == 0 && (s = cli_next_by_text(steps, s, "job")) != NULL;) {
-        if (str_eqs(cli_json_str(s, "state"), "succeeded") && cli_step_is_last(s)) {
+        if (str_eqs(json_slice(s, "state"), "succeeded") && cli_step_is_last(s)) {
             code = print_output(w, json_get(s, "run"));
         }
     }
@@ -262,7 +262,7 @@ static int report_failure(const struct json *pipeline)
     for (struct str rest = buf_str(&text); str_split(&rest, '\n', &line) && line.n != 0;) {
         (void)cli_fail(0, "%.*s", STR_ARG(line));
     }
-    if (str_eqs(cli_json_str(pipeline, "state"), "cancelled")) {
+    if (str_eqs(json_slice(pipeline, "state"), "cancelled")) {
         return 128 + SIGINT;
     }
     const int code = run != NULL && cli_batch_counts(run) == NULL ? cli_run_exit(run, &text) : 0;
@@ -279,8 +279,8 @@ int cli_wait_pipeline(struct cli_ctx *ctx, const char *id, int signals,
     cli_progress_clear(progress);
     if (code == 0) {
         const struct json *pipeline = json_root(w.pipeline);
-        code = str_eqs(cli_json_str(pipeline, "state"), "succeeded") ? print_outputs(&w)
-                                                                     : report_failure(pipeline);
+        code = str_eqs(json_slice(pipeline, "state"), "succeeded") ? print_outputs(&w)
+                                                                   : report_failure(pipeline);
     }
     cli_http_stop_on(ctx->http, -1);
     (void)json_free(w.pipeline);

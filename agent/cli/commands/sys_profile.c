@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
+#include "common/form.h"
 #include "common/sys/sys.h"
 
 enum { TOP_MS = 2000, TOP_RUNS = 20 };
@@ -16,7 +17,7 @@ int cli_cmd_profile(struct cli_ctx *ctx)
                              "'agent profile JOB' shows any job");
     }
     (void)buf_adds(&target, "/v1/profiles/");
-    cli_escape_url(&target, str_of(ctx->args.pos[0]), true);
+    form_encode_path(&target, str_of(ctx->args.pos[0]));
     return cli_show(ctx, buf_cstr(&target), cli_view_profile);
 }
 
@@ -55,7 +56,7 @@ static void top_row(struct cli_ctx *ctx, struct cli_table *t, const struct json 
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct err e;
 
-    cli_target(&target, "/v1/runs/", cli_json_str(run, "id"), "/samples");
+    cli_target(&target, "/v1/runs/", json_slice(run, "id"), "/samples");
     bool known = cli_get(ctx, buf_cstr(&target), &doc, &e) == 0;
     cli_view_top_row(t, run, known ? json_root(doc) : NULL);
 }

@@ -6,6 +6,7 @@
 
 #include "agent/cli/sys_cli.h"
 #include "agent/image/image.h"
+#include "common/form.h"
 #include "common/ids.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
@@ -28,10 +29,7 @@ static int show_status(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     json_w_begin(&w, &text);
-    JSON_EACH (member, json_root(status)) {
-        json_w_keystr(&w, member->key);
-        json_w_value(&w, member);
-    }
+    json_w_members(&w, json_root(status), "");
     const struct json *problems = json_get(json_root(list), "problems");
     if (problems != NULL) {
         json_kv_value(&w, "problems", problems);
@@ -195,10 +193,7 @@ static void view_counts(struct cli_view *v, const struct json *root)
     }
     json_w_init(&w, v->out, true);
     json_w_obj(&w);
-    JSON_EACH (state, counts) {
-        json_w_keystr(&w, state->key);
-        json_w_value(&w, state);
-    }
+    json_w_members(&w, counts, "");
     json_kv_value(&w, "partial", json_get(root, "partial"));
     json_w_end(&w);
     (void)buf_addc(v->out, '\n');
@@ -323,7 +318,7 @@ static int keep_ids(struct cli_ctx *ctx, const struct json *root, void *arg, str
     struct buf *ids = arg;
 
     for (const struct json *run = json_first(root, "runs"); run != NULL; run = run->next) {
-        (void)buf_addstr(ids, cli_json_str(run, "id"));
+        (void)buf_addstr(ids, json_slice(run, "id"));
         (void)buf_addc(ids, '\0');
     }
     return buf_error(ids) == 0 ? 0 : err_say(e, buf_error(ids), "the list is too long");
@@ -450,9 +445,9 @@ static int remove_image(struct cli_ctx *ctx, const char *name, struct err *e)
     } else {
         struct str host = image_ref_host(str_of(name));
         (void)buf_adds(&target, "/v1/images/");
-        cli_escape_url(&target, host, false);
+        form_encode(&target, host);
         (void)buf_adds(&target, host.n > 0 ? "/" : "");
-        cli_escape_url(&target, str_of(ref.repository), true);
+        form_encode_path(&target, str_of(ref.repository));
         (void)buf_addf(&target, "?tag=%s", ref.tag);
     }
     return cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, e);
@@ -547,7 +542,7 @@ static int search_runs(const struct json *root, struct str word, char *dst, size
         return -ENOENT;
     }
     JSON_EACH (run, runs) {
-        struct str id = cli_json_str(run, "id");
+        struct str id = json_slice(run, "id");
         struct ulid known;
         if (ulid_parse(id, &known) != 0 || !cli_run_matches(id, word)) {
             continue;
@@ -577,10 +572,10 @@ static int search_image(const struct json *root, struct str word, char *dst, siz
         return -ENOENT;
     }
     JSON_EACH (run, runs) {
-        if (image_ref_parse(cli_json_str(run, "image"), &has, NULL) == 0 &&
+        if (image_ref_parse(json_slice(run, "image"), &has, NULL) == 0 &&
             strcmp(has.repository, wanted.repository) == 0 && strcmp(has.tag, wanted.tag) == 0 &&
             digest_eq(&has.digest, &wanted.digest)) {
-            return str_copy(dst, cap, cli_json_str(run, "id"));
+            return str_copy(dst, cap, json_slice(run, "id"));
         }
     }
     return -ENOENT;
@@ -605,7 +600,7 @@ static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap
         seen = 0;
         for (const struct json *r = json_first(json_root(doc), "runs"); r != NULL; r = r->next) {
             if (json_get(r, "debug") == NULL) {
-                return str_copy(dst, cap, cli_json_str(r, "id"));
+                return str_copy(dst, cap, json_slice(r, "id"));
             }
             seen++;
         }
@@ -705,9 +700,9 @@ static int show_run(struct cli_ctx *ctx, const struct json *run)
     if (ctx->view.format != CLI_FORMAT_TABLE) {
         return cli_print(ctx, CLI_EXIT_OK);
     }
-    const size_t shown = cli_show_pipeline(ctx, cli_json_str(run, "id"));
+    const size_t shown = cli_show_pipeline(ctx, json_slice(run, "id"));
     if (cli_chain(ctx, run, &chain, &e) == 0 &&
-        cli_json_list(json_root(chain), "runs")->count > (shown != 0 ? shown : 1)) {
+        json_list(json_root(chain), "runs")->count > (shown != 0 ? shown : 1)) {
         (void)buf_addc(&ctx->out, '\n');
         cli_view_runs(&ctx->view, json_root(chain));
     }

@@ -30,9 +30,7 @@ static const char *get_argument(const struct cli_ctx *ctx, size_t i)
 
 static int append_page(struct cli_ctx *ctx, const struct json *page, void *arg, struct err *e)
 {
-    for (const struct json *v = json_first(page, "revisions"); v != NULL; v = v->next) {
-        json_w_value(arg, v);
-    }
+    json_w_elements(arg, json_get(page, "revisions"));
     return 0;
 }
 

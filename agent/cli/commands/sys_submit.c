@@ -9,6 +9,7 @@
 #include "agent/cli/push/sys_archive.h"
 #include "agent/cli/sys_cli.h"
 #include "common/docker.h"
+#include "common/form.h"
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
@@ -206,7 +207,7 @@ static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, st
         cli_target(target, "/v1/jobs/", name, "/runs");
         if (bad == 0 && options.len != 0) {
             (void)buf_adds(target, "?spec=");
-            cli_escape_url(target, buf_str(&options), false);
+            form_encode(target, buf_str(&options));
         }
         if (bad == 0 && target->len > CLI_SUBMIT_MAX) {
             return err_say(
@@ -226,7 +227,7 @@ static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, st
     if (has_payload) {
         size_t before = target->len;
         (void)buf_adds(target, "?spec=");
-        cli_escape_url(target, buf_str(document), false);
+        form_encode(target, buf_str(document));
         if (target->len - before > CLI_SPEC_MAX) {
             return err_say(e, -E2BIG,
                            "the command line is too long to be sent together with a payload; "
@@ -272,7 +273,7 @@ static void add_payload_name(const struct cli_args *a, const char *of_file, stru
 
     if (name != NULL && name[0] != '\0') {
         (void)buf_adds(headers, "Content-Disposition: attachment; filename*=UTF-8''");
-        cli_escape_url(headers, str_slice(str_of(name), 0, NAME_MAX), false);
+        form_encode(headers, str_slice(str_of(name), 0, NAME_MAX));
         (void)buf_adds(headers, "\r\n");
     }
 }
@@ -459,7 +460,7 @@ int cli_cmd_submit(struct cli_ctx *ctx)
         return cli_fail(wait ? CLI_EXIT_AGENT : CLI_EXIT_FAILED, "%s", e.text);
     }
     char id[64];
-    if (str_copy(id, sizeof(id), cli_json_str(json_root(doc), "id")) != 0 || id[0] == '\0') {
+    if (str_copy(id, sizeof(id), json_slice(json_root(doc), "id")) != 0 || id[0] == '\0') {
         return cli_fail(wait ? CLI_EXIT_AGENT : CLI_EXIT_FAILED, "the node's answer names no run");
     }
     if (wait && json_flag(json_root(doc), "deleted")) {

@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
+#include "common/form.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/text.h"
@@ -24,7 +25,7 @@ static void add_trigger_path(struct buf *target, const char *verb, const struct 
     (void)buf_addf(target, "/v1/triggers/%s", verb);
     for (size_t i = 1; i < a->pos_len; i++) {
         (void)buf_addc(target, '/');
-        cli_escape_url(target, str_of(a->pos[i]), true);
+        form_encode_path(target, str_of(a->pos[i]));
     }
 }
 
@@ -67,22 +68,21 @@ static int test_headers(const struct cli_args *a, struct buf *out, struct err *e
 static int test_print(struct cli_ctx *ctx, const struct json *root)
 {
     const struct json *parts = json_get(root, "parts");
-    struct str problem = cli_json_str(root, "payload_problem");
-    bool would = false;
+    struct str problem = json_slice(root, "payload_problem");
 
-    (void)json_bool(json_get(root, "would_fire"), &would);
+    const bool would = json_flag(root, "would_fire");
     (void)buf_adds(&ctx->out, would ? "yes: " : "no: ");
-    cli_text_safe(&ctx->out, cli_json_str(root, "detail"));
+    cli_text_safe(&ctx->out, json_slice(root, "detail"));
     (void)buf_addc(&ctx->out, '\n');
     if (problem.n != 0) {
         cli_text_safe(&ctx->out, problem);
         (void)buf_addc(&ctx->out, '\n');
     }
     for (const struct json *m = parts != NULL ? parts->child : NULL; m != NULL; m = m->next) {
-        struct str found = cli_json_str(m, "found");
+        struct str found = json_slice(m, "found");
         const bool holds = json_flag(m, "holds");
         (void)buf_adds(&ctx->out, holds ? "  yes  " : "  no   ");
-        cli_text_safe(&ctx->out, cli_json_str(m, "condition"));
+        cli_text_safe(&ctx->out, json_slice(m, "condition"));
         (void)buf_adds(&ctx->out, found.n != 0 ? ": " : "");
         cli_text_safe(&ctx->out, found);
         (void)buf_addc(&ctx->out, '\n');
@@ -130,7 +130,7 @@ static int trigger_do(struct cli_ctx *ctx, const char *verb, const char *trigger
         return test_print(ctx, root);
     }
     if (strcmp(verb, "fire") == 0) {
-        cli_text_safe(&ctx->out, cli_json_str(root, "id"));
+        cli_text_safe(&ctx->out, json_slice(root, "id"));
         (void)buf_addc(&ctx->out, '\n');
     } else if (ctx->view.format != CLI_FORMAT_QUIET) {
         (void)buf_addf(&ctx->out, "trigger/%s%s%s %sd\n", trigger, name != NULL ? "/" : "",
@@ -195,7 +195,7 @@ static void warn_of_other_date(struct cli_ctx *ctx, const char *at, struct str r
 
     cli_target(&target, "/v1/runs/", run, "");
     if (!is_range && cli_get(ctx, buf_cstr(&target), &doc, &e) == 0) {
-        date = cli_json_str(json_root(doc), "scheduled_at");
+        date = json_slice(json_root(doc), "scheduled_at");
     }
     date = str_slice(date, 0, DATE_LEN);
     if (date.n == DATE_LEN && str_is_printable(date) &&
@@ -222,11 +222,11 @@ static int fire_time(struct cli_ctx *ctx, const char *at, struct str payload, st
     if (ctx->view.format == CLI_FORMAT_JSON) {
         cli_view_json(&ctx->view, json_root(doc));
     } else {
-        cli_text_safe(&ctx->out, cli_json_str(json_root(doc), "id"));
+        cli_text_safe(&ctx->out, json_slice(json_root(doc), "id"));
         (void)buf_addc(&ctx->out, '\n');
     }
     (void)cli_print(ctx, CLI_EXIT_OK);
-    warn_of_other_date(ctx, at, cli_json_str(json_root(doc), "id"));
+    warn_of_other_date(ctx, at, json_slice(json_root(doc), "id"));
     return 0;
 }
 
@@ -350,7 +350,7 @@ static int secret_change(struct cli_ctx *ctx, const char *method, const char *na
         (void)buf_addf(&ctx->out, "secret/%s %s\n", name, body.n != 0 ? "set" : "deleted");
     }
     int code = cli_print(ctx, CLI_EXIT_OK);
-    struct str warning = cli_json_str(json_root(doc), "warning");
+    struct str warning = json_slice(json_root(doc), "warning");
     return warning.n == 0 ? code
                           : cli_fail(code, "warning: secret '%s': %.*s", name, STR_ARG(warning));
 }

@@ -223,12 +223,12 @@ static void on_signal(struct wait *w)
 /* Prints why a queued run waits for a node, because a person may have to start or activate one. */
 static void explain_wait_once(struct wait *w, const struct json *run)
 {
-    const struct str detail = cli_json_str(run, "detail");
-    const bool is_step = cli_json_str(run, "step").n != 0;
+    const struct str detail = json_slice(run, "detail");
+    const bool is_step = json_slice(run, "step").n != 0;
 
     /* A workflow tool gives its steps no terminal, and shows their stderr. */
     if (w->has_explained_wait || !(is_step || (w->progress->on && detail.n != 0)) ||
-        !str_eqs(cli_json_str(run, "waits_for"), "node") ||
+        !str_eqs(json_slice(run, "waits_for"), "node") ||
         sys_wall_us() - cli_json_time(run, "created_at") <= EXPLAIN_MS * 1000) {
         return;
     }
@@ -249,13 +249,13 @@ static void show_progress(struct wait *w)
     }
     const struct json *run = json_root(w->run);
     AUTO_BUF struct buf b = BUF_INIT(1024);
-    struct str state = cli_json_str(run, "state");
+    struct str state = json_slice(run, "state");
     int64_t started = cli_json_time(run, "started_at");
     int64_t since = started > 0 ? started : cli_json_time(run, "created_at");
     cli_text_safe(&b, state);
     (void)buf_addc(&b, ' ');
     cli_text_age(&b, sys_wall_us(), since);
-    struct str node = cli_json_str(run, "node");
+    struct str node = json_slice(run, "node");
     if (node.n > 0 && started > 0) {
         (void)buf_adds(&b, " on ");
         cli_text_safe(&b, node);
@@ -327,7 +327,7 @@ static bool lacks_output(const struct wait *w)
 {
     const struct json *run = json_root(w->run);
 
-    return str_eqs(cli_json_str(run, "state"), "succeeded") &&
+    return str_eqs(json_slice(run, "state"), "succeeded") &&
            w->streams[0].seen < json_count(run, "output_bytes");
 }
 
@@ -417,7 +417,7 @@ static int follow_to_end(struct wait *w)
         show_progress(w);
     }
     cli_progress_clear(w->progress);
-    if (w->is_stdout_spoilt && str_eqs(cli_json_str(json_root(w->run), "state"), "succeeded")) {
+    if (w->is_stdout_spoilt && str_eqs(json_slice(json_root(w->run), "state"), "succeeded")) {
         return cli_fail(
             CLI_EXIT_AGENT,
             "the run succeeded in attempt %lld, but the output above is from an attempt "

@@ -18,7 +18,7 @@ static int search(struct cli_ctx *ctx, struct str part, struct ulid *ret, struct
         return rc;
     }
     for (const struct json *w = json_first(json_root(doc), "workers"); w != NULL; w = w->next) {
-        const struct str text = cli_json_str(w, "id");
+        const struct str text = json_slice(w, "id");
         found += cli_run_matches(text, part) && ulid_parse(text, &id) == 0 ? 1 : 0;
     }
     if (found > 1) {
@@ -62,8 +62,8 @@ static int stop_one(struct cli_ctx *ctx, const char *word)
         cli_view_worker(&ctx->view, worker);
         return CLI_EXIT_OK;
     }
-    const struct str state = cli_json_str(worker, "state");
-    cli_text_safe(&ctx->out, cli_json_str(worker, "id"));
+    const struct str state = json_slice(worker, "state");
+    cli_text_safe(&ctx->out, json_slice(worker, "id"));
     (void)buf_adds(&ctx->out, str_eqs(state, "ended")  ? " has ended\n"
                               : str_eqs(state, "busy") ? " ends after its run\n"
                                                        : " is ending\n");

@@ -73,14 +73,7 @@ const struct cli_entry *cli_folder_find_at_top(const struct cli_folder *f, const
 
 bool cli_folder_is_left_out(const struct cli_folder *f, const char *name)
 {
-    struct str path;
-
-    for (struct str rest = buf_str(&f->left_out); name != NULL && str_split(&rest, '\0', &path);) {
-        if (str_eqs(path, name)) {
-            return true;
-        }
-    }
-    return false;
+    return name != NULL && str_is_listed(str_of(name), buf_str(&f->left_out), '\0');
 }
 
 int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str path,

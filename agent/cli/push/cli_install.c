@@ -197,10 +197,7 @@ static void write_env(const struct json *env, struct json_w *w)
             json_kv_cstr(w, variables[i][0], variables[i][1]);
         }
     }
-    for (const struct json *m = env != NULL ? env->child : NULL; m != NULL; m = m->next) {
-        json_w_keystr(w, m->key);
-        json_w_value(w, m);
-    }
+    json_w_members(w, env, "");
     json_w_end(w);
 }
 
@@ -216,8 +213,7 @@ void cli_install_write(const struct cli_install *install, const char *image, str
          m = m->next) {
         if (m->type != JSON_NULL && (str_among(m->key, CONTENT_MEMBERS) ||
                                      (image != NULL && str_among(m->key, OTHER_MEMBERS)))) {
-            json_w_keystr(&w, m->key);
-            json_w_value(&w, m);
+            json_w_member(&w, m);
         }
     }
     if (json_given(members, "user") == NULL) {

@@ -34,12 +34,7 @@ struct cli_archive *cli_archive_free(struct cli_archive *a)
     if (a == NULL) {
         return NULL;
     }
-    size_t i = 0;
-    void *entry;
-    while ((entry = map_next(&a->members, &i)) != NULL) {
-        mem_free(entry);
-    }
-    map_release(&a->members);
+    map_release_with_values(&a->members);
     fd_close(a->fd);
     return mem_free(a);
 }

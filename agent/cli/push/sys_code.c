@@ -99,12 +99,7 @@ static int with_image(const struct json *document, const struct image_ref *image
     struct json_w w;
 
     json_w_begin(&w, &text);
-    JSON_EACH (m, document) {
-        if (!str_among(m->key, "code image")) {
-            json_w_keystr(&w, m->key);
-            json_w_value(&w, m);
-        }
-    }
+    json_w_members(&w, document, "code image");
     json_kv_cstr(&w, "image", image_ref_format(image, name));
     json_w_end(&w);
     return buf_error(&text) != 0

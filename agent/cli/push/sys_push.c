@@ -72,7 +72,7 @@ static const struct json *image_of(const struct json *list, const char *digest)
         return NULL;
     }
     JSON_EACH (image, images) {
-        if (str_eqs(cli_json_str(image, "digest"), digest)) {
+        if (str_eqs(json_slice(image, "digest"), digest)) {
             return image;
         }
     }
@@ -85,7 +85,7 @@ static const struct json *image_of(const struct json *list, const char *digest)
 static int facts_say(struct push *p, const struct json *facts, struct err *e)
 {
     char name[IMAGE_REF_CAP];
-    struct str arch = cli_json_str(facts, "arch");
+    struct str arch = json_slice(facts, "arch");
     double owners = cli_json_num(facts, "owners_replaced");
 
     image_ref_format(&p->to.ref, name);

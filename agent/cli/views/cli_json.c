@@ -2,13 +2,6 @@
 #include "agent/cli/cli_internal.h"
 #include "common/ids.h"
 
-struct str cli_json_str(const struct json *o, const char *key)
-{
-    struct str s = { NULL, 0 };
-    (void)json_str(json_get(o, key), &s);
-    return s;
-}
-
 double cli_json_num(const struct json *o, const char *key)
 {
     double d = 0;
@@ -19,7 +12,7 @@ double cli_json_num(const struct json *o, const char *key)
 int64_t cli_json_time(const struct json *o, const char *key)
 {
     int64_t us = 0;
-    struct str s = cli_json_str(o, key);
+    struct str s = json_slice(o, key);
     return s.n > 0 && time_parse(s, &us) == 0 ? us : 0;
 }
 

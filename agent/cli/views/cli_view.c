@@ -39,7 +39,7 @@ enum cli_colour cli_state_colour(struct str state)
 bool cli_run_progress(struct buf *out, const struct json *run)
 {
     const struct json *p = json_get(run, "progress");
-    struct str text = cli_json_str(p, "text");
+    struct str text = json_slice(p, "text");
     if (p != NULL) {
         (void)buf_addf(out, "%.0f%%%s", cli_json_num(p, "percent"), text.n != 0 ? " " : "");
         cli_text_safe(out, text);
@@ -50,15 +50,7 @@ bool cli_run_progress(struct buf *out, const struct json *run)
 int64_t cli_run_due_us(const struct json *run, int64_t now_us)
 {
     const int64_t us = cli_json_time(run, "retry_at");
-    return us > now_us && str_eqs(cli_json_str(run, "state"), "queued") ? us : 0;
-}
-
-/* Returns the array `key` of a list response, or an empty array if it is missing. */
-static const struct json *members_of(const struct json *list, const char *key)
-{
-    static const struct json none = { .type = JSON_ARRAY };
-    const struct json *a = json_get(list, key);
-    return a != NULL && a->type == JSON_ARRAY ? a : &none;
+    return us > now_us && str_eqs(json_slice(run, "state"), "queued") ? us : 0;
 }
 
 bool cli_no_table(struct cli_view *v, const struct json *list, const struct json *array,
@@ -75,7 +67,7 @@ bool cli_no_table(struct cli_view *v, const struct json *list, const struct json
         if (v->format == CLI_FORMAT_NAME) {
             (void)buf_addf(v->out, "%s/", kind);
         }
-        cli_text_safe(v->out, cli_json_str(item, key));
+        cli_text_safe(v->out, json_slice(item, key));
         (void)buf_addc(v->out, '\n');
     }
     return true;
@@ -154,7 +146,7 @@ void cli_add_time_cell(struct cli_view *v, struct cli_table *t, const struct jso
  * or what a queued run waits for ("in 10m", "for rate"). */
 void cli_add_result_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
 {
-    struct str reason = cli_json_str(run, "reason");
+    struct str reason = json_slice(run, "reason");
     const struct json *batch = json_get(run, "batch");
     const struct json *counts = json_get(batch, "counts");
     const int64_t due_us = cli_run_due_us(run, v->now_us);
@@ -165,7 +157,7 @@ void cli_add_result_cell(struct cli_view *v, struct cli_table *t, const struct j
         text_cell(t, buf_str(&b));
     } else if (!cli_json_null(run, "waits_for")) {
         AUTO_BUF struct buf b = BUF_INIT(128);
-        (void)buf_addf(&b, "for %.*s", STR_ARG(cli_json_str(run, "waits_for")));
+        (void)buf_addf(&b, "for %.*s", STR_ARG(json_slice(run, "waits_for")));
         text_cell(t, buf_str(&b));
     } else if (counts != NULL) {
         cli_table_cellf(t, CLI_PLAIN, "%.0f of %.0f", cli_json_num(counts, "succeeded"),
@@ -183,8 +175,8 @@ void cli_add_result_cell(struct cli_view *v, struct cli_table *t, const struct j
 
 static struct str job_or_image(const struct json *run)
 {
-    struct str job = cli_json_str(run, "job");
-    return job.n > 0 ? job : cli_json_str(run, "image");
+    struct str job = json_slice(run, "job");
+    return job.n > 0 ? job : json_slice(run, "image");
 }
 
 /* For drawing the tree of `inspect --tree`: does a run of this depth follow `run` in the list,
@@ -206,7 +198,7 @@ static void id_cell(struct cli_table *t, const struct json *run)
         bool goes_on = has_sibling(run, i);
         (void)buf_adds(&b, i < depth ? goes_on ? "|  " : "   " : goes_on ? "|- " : "`- ");
     }
-    (void)buf_addstr(&b, cli_json_str(run, "id"));
+    (void)buf_addstr(&b, json_slice(run, "id"));
     text_cell(t, buf_str(&b));
 }
 
@@ -217,7 +209,7 @@ static void runs_table(struct cli_view *v, const struct json *runs)
     struct cli_table t;
     cli_table_init(&t, heads);
     JSON_EACH (run, runs) {
-        struct str state = cli_json_str(run, "state");
+        struct str state = json_slice(run, "state");
         const struct json *used = json_get(run, "resources");
         if (json_get(run, "debug") != NULL && str_eqs(state, "succeeded")) {
             state = STR("debug");
@@ -226,7 +218,7 @@ static void runs_table(struct cli_view *v, const struct json *runs)
         text_cell(&t, job_or_image(run));
         cli_table_cell(&t, cli_state_colour(state), state);
         cli_add_result_cell(v, &t, run);
-        text_cell(&t, cli_json_str(run, "node"));
+        text_cell(&t, json_slice(run, "node"));
         cli_add_time_cell(v, &t, run);
         known_bytes_cell(&t, used, "memory_peak_bytes");
         known_bytes_cell(&t, run, "output_bytes");
@@ -237,7 +229,7 @@ static void runs_table(struct cli_view *v, const struct json *runs)
 
 void cli_view_runs(struct cli_view *v, const struct json *list)
 {
-    const struct json *runs = members_of(list, "runs");
+    const struct json *runs = json_list(list, "runs");
     if (!cli_no_table(v, list, runs, "run", "id")) {
         runs_table(v, runs);
         const bool more = json_flag(list, "more");
@@ -281,7 +273,7 @@ void cli_view_batches(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "BATCH",    "JOB",     "STATE", ">RUNS", ">WAITING",
                                          ">RUNNING", ">FAILED", ">LEFT", ">AGE",  NULL };
-    const struct json *batches = members_of(list, "batches");
+    const struct json *batches = json_list(list, "batches");
     struct cli_table t;
 
     if (cli_no_table(v, list, batches, "batch", "id")) {
@@ -291,10 +283,10 @@ void cli_view_batches(struct cli_view *v, const struct json *list)
     JSON_EACH (b, batches) {
         const struct json *counts = json_get(b, "counts");
         const bool is_paused = json_flag(b, "paused") && cli_json_null(b, "ended_at");
-        const struct str state = is_paused ? STR("paused") : cli_json_str(b, "state");
+        const struct str state = is_paused ? STR("paused") : json_slice(b, "state");
         AUTO_BUF struct buf left = BUF_INIT(64);
-        text_cell(&t, cli_json_str(b, "id"));
-        text_cell(&t, cli_json_str(b, "job"));
+        text_cell(&t, json_slice(b, "id"));
+        text_cell(&t, json_slice(b, "job"));
         cli_table_cell(&t, cli_state_colour(state), state);
         number_cell(&t, b, "count");
         number_cell(&t, counts, "queued");
@@ -332,10 +324,10 @@ static void data_cells(struct cli_table *t, const struct json *node)
 /* "alive", or for a node that is not active "alive,catching_up" or "alive,unfit:disk". */
 static void add_node_state_cell(struct cli_table *t, const struct json *node)
 {
-    const struct str state = cli_json_str(node, "state");
+    const struct str state = json_slice(node, "state");
     const char *reason = json_text(node, "unfit_reason");
 
-    if (str_among(cli_json_str(node, "fitness"), "catching_up unfit")) {
+    if (str_among(json_slice(node, "fitness"), "catching_up unfit")) {
         cli_table_cellf(t, reason[0] != '\0' ? CLI_RED : CLI_YELLOW, "%.*s,%s%s%s", STR_ARG(state),
                         json_text(node, "fitness"), reason[0] != '\0' ? ":" : "", reason);
     } else {
@@ -357,7 +349,7 @@ static void nodes_table(struct cli_view *v, const struct json *nodes, size_t gon
     size_t gone = 0;
     JSON_EACH (node, nodes) {
         data = data || json_get(node, "volumes") != NULL;
-        has_runner = has_runner || str_eqs(cli_json_str(node, "role"), "runner");
+        has_runner = has_runner || str_eqs(json_slice(node, "role"), "runner");
     }
     if (!data) {
         heads[ARRAY_LEN(heads) - 3] = NULL;
@@ -367,20 +359,20 @@ static void nodes_table(struct cli_view *v, const struct json *nodes, size_t gon
     }
     cli_table_init(&t, heads);
     for (const struct json *node = NULL; (node = cli_next_by_name(nodes, node)) != NULL;) {
-        if (str_among(cli_json_str(node, "state"), "dead missing left") && ++gone > gone_max) {
+        if (str_among(json_slice(node, "state"), "dead missing left") && ++gone > gone_max) {
             continue;
         }
         double load = 0;
         const struct json *loads = json_get(node, "load");
         bool has_load =
             loads != NULL && loads->type == JSON_ARRAY && json_real(loads->child, &load);
-        text_cell(&t, cli_json_str(node, "name"));
-        text_cell(&t, cli_json_str(node, "address"));
+        text_cell(&t, json_slice(node, "name"));
+        text_cell(&t, json_slice(node, "address"));
         add_node_state_cell(&t, node);
         if (has_runner) {
-            text_cell(&t, cli_json_str(node, "role"));
+            text_cell(&t, json_slice(node, "role"));
         }
-        text_cell(&t, cli_json_str(node, "class"));
+        text_cell(&t, json_slice(node, "class"));
         caps_cell(&t, node);
         number_cell(&t, node, "cpus");
         bytes_cell(&t, cli_json_num(node, "memory_bytes"));
@@ -388,7 +380,7 @@ static void nodes_table(struct cli_view *v, const struct json *nodes, size_t gon
         number_cell(&t, node, "queued");
         number_cell(&t, node, "slots");
         cli_table_cellf(&t, CLI_PLAIN, has_load ? "%.2f" : "-", load);
-        text_cell(&t, cli_json_str(node, "version"));
+        text_cell(&t, json_slice(node, "version"));
         double up = cli_json_num(node, "uptime_seconds");
         age_cell(v, &t, up > 0 && up < 1e12 ? v->now_us - (int64_t)(up * 1e6) : 0);
         /* The column KNOWN: the age of this information about the node. */
@@ -421,30 +413,30 @@ static void out_line(void *arg, struct str text)
 
 void cli_view_nodes(struct cli_view *v, const struct json *list)
 {
-    const struct json *nodes = members_of(list, "nodes");
+    const struct json *nodes = json_list(list, "nodes");
     if (cli_no_table(v, list, nodes, "node", "name")) {
         return;
     }
     nodes_table(v, nodes, SIZE_MAX);
     for (const struct json *n = nodes->child; v->heads && n != NULL; n = n->next) {
-        cli_data_each_out(n, out_line, &(struct node_line){ v->out, cli_json_str(n, "name") });
+        cli_data_each_out(n, out_line, &(struct node_line){ v->out, json_slice(n, "name") });
     }
 }
 
 void cli_view_files(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "2MODE", ">SIZE", "1MODIFIED", "PATH", NULL };
-    const struct json *files = members_of(list, "files");
+    const struct json *files = json_list(list, "files");
     struct cli_table t;
     if (cli_no_table(v, list, files, "file", "path")) {
         return;
     }
     cli_table_init(&t, heads);
     JSON_EACH (f, files) {
-        const struct str type = cli_json_str(f, "type");
-        text_cell(&t, cli_json_str(f, "mode"));
+        const struct str type = json_slice(f, "type");
+        text_cell(&t, json_slice(f, "mode"));
         bytes_cell(&t, str_eqs(type, "file") ? cli_json_num(f, "size") : -1);
-        moment_cell(&t, cli_json_str(f, "modified_at"));
+        moment_cell(&t, json_slice(f, "modified_at"));
         cli_table_cellf(&t, CLI_PLAIN, "%s%s%s", json_text(f, "path"),
                         str_eqs(type, "directory") ? "/"
                         : str_eqs(type, "link")    ? " -> "
@@ -457,7 +449,7 @@ void cli_view_files(struct cli_view *v, const struct json *list)
 void cli_view_caches(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "CACHE", "NODE", ">SIZE", ">1SAVES", ">LAST USED", NULL };
-    const struct json *caches = members_of(list, "caches");
+    const struct json *caches = json_list(list, "caches");
     struct cli_table t;
     if (v->format == CLI_FORMAT_JSON) {
         cli_view_json(v, list);
@@ -466,7 +458,6 @@ void cli_view_caches(struct cli_view *v, const struct json *list)
     cli_table_init(&t, heads);
     JSON_EACH (c, caches) {
         AUTO_BUF struct buf b = BUF_INIT(1024);
-        bool in_use = false;
         (void)buf_addf(&b, "%s%s/%s", v->format == CLI_FORMAT_NAME ? "cache/" : "",
                        json_text(c, "job"), json_text(c, "name"));
         if (v->format != CLI_FORMAT_TABLE) {
@@ -475,14 +466,14 @@ void cli_view_caches(struct cli_view *v, const struct json *list)
             continue;
         }
         text_cell(&t, buf_str(&b));
-        text_cell(&t, cli_json_str(c, "node"));
+        text_cell(&t, json_slice(c, "node"));
         known_bytes_cell(&t, c, "bytes");
         buf_reset(&b);
         if (!cli_json_null(c, "saves_seconds")) {
             cli_text_seconds(&b, cli_json_num(c, "saves_seconds"));
         }
         text_cell(&t, buf_str(&b));
-        if (json_bool(json_get(c, "in_use"), &in_use) && in_use) {
+        if (json_flag(c, "in_use")) {
             text_cell(&t, STR("now"));
         } else {
             age_cell(v, &t, cli_json_time(c, "used_at"));
@@ -499,14 +490,14 @@ void cli_view_members(struct cli_view *v, const struct json *list)
     static const char *const heads[] = { "MEMBER",        "ADDRESS", "STATE",
                                          ">1INCARNATION", ">RTT",    "3KIND",
                                          ">2HTTP",        ">SINCE",  NULL };
-    const struct json *members = members_of(list, "members");
+    const struct json *members = json_list(list, "members");
     struct cli_table t;
     if (cli_no_table(v, list, members, "member", "name")) {
         return;
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, members) {
-        struct str state = cli_json_str(m, "state");
+        struct str state = json_slice(m, "state");
         const struct json *self = json_get(m, "self");
         const struct json *ours = json_get(m, "agent");
         bool is_self = false;
@@ -514,8 +505,8 @@ void cli_view_members(struct cli_view *v, const struct json *list)
         double rtt = cli_json_num(m, "rtt_us");
         (void)(self != NULL && json_bool(self, &is_self));
         (void)(ours != NULL && json_bool(ours, &is_ours));
-        text_cell(&t, cli_json_str(m, "name"));
-        text_cell(&t, cli_json_str(m, "address"));
+        text_cell(&t, json_slice(m, "name"));
+        text_cell(&t, json_slice(m, "address"));
         cli_table_cell(&t, cli_state_colour(state), state);
         number_cell(&t, m, "incarnation");
         cli_table_cellf(&t, CLI_PLAIN, rtt > 0 ? "%.1f ms" : "-", rtt / 1000);
@@ -535,18 +526,18 @@ void cli_view_table(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "TYPE",     "OWNER",  "KEY",  "WRITER",
                                          ">VERSION", ">BYTES", ">AGE", NULL };
-    const struct json *rows = members_of(list, "rows");
+    const struct json *rows = json_list(list, "rows");
     struct cli_table t;
     if (cli_no_table(v, list, rows, "row", "key")) {
         return;
     }
     cli_table_init(&t, heads);
     JSON_EACH (row, rows) {
-        struct str owner = cli_json_str(row, "owner");
-        text_cell(&t, cli_json_str(row, "type"));
+        struct str owner = json_slice(row, "owner");
+        text_cell(&t, json_slice(row, "type"));
         text_cell(&t, owner.n != 0 ? owner : STR("cluster"));
-        text_cell(&t, cli_json_str(row, "key"));
-        text_cell(&t, cli_json_str(row, "writer"));
+        text_cell(&t, json_slice(row, "key"));
+        text_cell(&t, json_slice(row, "writer"));
         number_cell(&t, row, "version");
         number_cell(&t, row, "bytes");
         age_cell(v, &t, cli_json_time(row, "written_at"));
@@ -561,7 +552,7 @@ static struct str trigger_when(const struct json *t)
     static const char *const members[] = { "cron", "verify", "mqtt", "node", "type", "on" };
 
     for (size_t i = 0; i < ARRAY_LEN(members); i++) {
-        struct str s = cli_json_str(t, members[i]);
+        struct str s = json_slice(t, members[i]);
         if (s.n != 0) {
             return s;
         }
@@ -573,9 +564,9 @@ static struct str trigger_when(const struct json *t)
 static void add_when_cell(struct cli_table *t, const struct json *trigger)
 {
     AUTO_BUF struct buf text = BUF_INIT(4096);
-    const struct json *jobs = members_of(trigger, "jobs");
-    const struct str kind = cli_json_str(trigger, "waits_for");
-    const struct json *awaited = members_of(str_eqs(kind, "round") ? trigger : NULL, "awaited");
+    const struct json *jobs = json_list(trigger, "jobs");
+    const struct str kind = json_slice(trigger, "waits_for");
+    const struct json *awaited = json_list(str_eqs(kind, "round") ? trigger : NULL, "awaited");
 
     if (jobs->count > 1) {
         cli_text_join(&text, jobs, " and ");
@@ -595,15 +586,15 @@ static void last_refusal(struct cli_view *v, const struct json *t)
 {
     const struct json *r = json_get(t, "refused");
 
-    cli_text_safe(v->out, cli_json_str(t, "job"));
+    cli_text_safe(v->out, json_slice(t, "job"));
     (void)buf_addc(v->out, '/');
-    cli_text_safe(v->out, cli_json_str(t, "name"));
+    cli_text_safe(v->out, json_slice(t, "name"));
     (void)buf_adds(v->out, " was refused ");
     cli_text_age(v->out, v->now_us, cli_json_time(r, "at"));
     (void)buf_adds(v->out, " ago, from ");
-    cli_text_safe(v->out, cli_json_str(r, "from"));
+    cli_text_safe(v->out, json_slice(r, "from"));
     (void)buf_adds(v->out, ": ");
-    cli_text_safe(v->out, cli_json_str(r, "detail"));
+    cli_text_safe(v->out, json_slice(r, "detail"));
     (void)buf_addc(v->out, '\n');
 }
 
@@ -611,7 +602,7 @@ void cli_view_triggers(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "JOB",      "KIND",      "NAME", "WHEN", "1ZONE",
                                          ">3MISSED", ">2SKIPPED", "NEXT", NULL };
-    const struct json *triggers = members_of(list, "triggers");
+    const struct json *triggers = json_list(list, "triggers");
     struct cli_table t;
 
     if (cli_no_table(v, list, triggers, "trigger", "name")) {
@@ -619,18 +610,18 @@ void cli_view_triggers(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, triggers) {
-        struct str next = cli_json_str(
-            json_get(m, "next") != NULL ? json_at(json_get(m, "next"), 0) : NULL, "at");
+        struct str next =
+            json_slice(json_get(m, "next") != NULL ? json_at(json_get(m, "next"), 0) : NULL, "at");
         bool paused = false;
-        text_cell(&t, cli_json_str(m, "job"));
-        text_cell(&t, cli_json_str(m, "kind"));
-        text_cell(&t, cli_json_str(m, "name"));
+        text_cell(&t, json_slice(m, "job"));
+        text_cell(&t, json_slice(m, "kind"));
+        text_cell(&t, json_slice(m, "name"));
         add_when_cell(&t, m);
-        text_cell(&t, cli_json_str(m, "time_zone"));
+        text_cell(&t, json_slice(m, "time_zone"));
         number_cell(&t, m, "missed");
         number_cell(&t, m, "skipped");
         (void)(json_get(m, "paused") != NULL && json_bool(json_get(m, "paused"), &paused));
-        moment_cell(&t, paused ? STR("paused") : next.n != 0 ? next : cli_json_str(m, "problem"));
+        moment_cell(&t, paused ? STR("paused") : next.n != 0 ? next : json_slice(m, "problem"));
     }
     finish(v, &t);
     JSON_EACH (m, triggers) {
@@ -642,9 +633,9 @@ void cli_view_triggers(struct cli_view *v, const struct json *list)
 
 bool cli_has_schedule(const struct json *list)
 {
-    const struct json *triggers = members_of(list, "triggers");
+    const struct json *triggers = json_list(list, "triggers");
     JSON_EACH (m, triggers) {
-        if (str_eqs(cli_json_str(m, "kind"), "schedule")) {
+        if (str_eqs(json_slice(m, "kind"), "schedule")) {
             return true;
         }
     }
@@ -654,7 +645,7 @@ bool cli_has_schedule(const struct json *list)
 void cli_view_schedule(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "SCHEDULE", "2CRON", "UTC", "LOCAL", "1ZONE", NULL };
-    const struct json *triggers = members_of(list, "triggers");
+    const struct json *triggers = json_list(list, "triggers");
     struct cli_table t;
 
     if (v->format == CLI_FORMAT_JSON) {
@@ -663,16 +654,16 @@ void cli_view_schedule(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, triggers) {
-        const struct json *next = members_of(m, "next");
-        if (!str_eqs(cli_json_str(m, "kind"), "schedule")) {
+        const struct json *next = json_list(m, "next");
+        if (!str_eqs(json_slice(m, "kind"), "schedule")) {
             continue;
         }
         JSON_EACH (one, next) {
-            text_cell(&t, cli_json_str(m, "name"));
-            text_cell(&t, cli_json_str(m, "cron"));
-            moment_cell(&t, cli_json_str(one, "at"));
-            text_cell(&t, cli_json_str(one, "local"));
-            text_cell(&t, cli_json_str(m, "time_zone"));
+            text_cell(&t, json_slice(m, "name"));
+            text_cell(&t, json_slice(m, "cron"));
+            moment_cell(&t, json_slice(one, "at"));
+            text_cell(&t, json_slice(one, "local"));
+            text_cell(&t, json_slice(m, "time_zone"));
         }
     }
     finish(v, &t);
@@ -682,7 +673,7 @@ void cli_view_callbacks(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "ID",    "JOB",  "STATE", ">1TRIES", ">2STATUS",
                                          "3NEXT", "4URL", "WHY",   NULL };
-    const struct json *callbacks = members_of(list, "callbacks");
+    const struct json *callbacks = json_list(list, "callbacks");
     struct cli_table t;
 
     if (cli_no_table(v, list, callbacks, "callback", "id")) {
@@ -690,14 +681,14 @@ void cli_view_callbacks(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, callbacks) {
-        text_cell(&t, cli_json_str(m, "id"));
-        text_cell(&t, cli_json_str(m, "job"));
-        text_cell(&t, cli_json_str(m, "state"));
+        text_cell(&t, json_slice(m, "id"));
+        text_cell(&t, json_slice(m, "job"));
+        text_cell(&t, json_slice(m, "state"));
         number_cell(&t, m, "tries");
         number_cell(&t, m, "status");
-        moment_cell(&t, cli_json_str(m, "next_at"));
-        text_cell(&t, cli_json_str(m, "url"));
-        text_cell(&t, cli_json_str(m, "detail"));
+        moment_cell(&t, json_slice(m, "next_at"));
+        text_cell(&t, json_slice(m, "url"));
+        text_cell(&t, json_slice(m, "detail"));
     }
     finish(v, &t);
 }
@@ -706,7 +697,7 @@ void cli_view_deliveries(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "ID",   "2AT",   "JOB", "HOOK", "RESULT",
                                          "3RUN", "1FROM", "WHY", NULL };
-    const struct json *deliveries = members_of(list, "deliveries");
+    const struct json *deliveries = json_list(list, "deliveries");
     struct cli_table t;
 
     if (cli_no_table(v, list, deliveries, "delivery", "id")) {
@@ -714,14 +705,14 @@ void cli_view_deliveries(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, deliveries) {
-        text_cell(&t, cli_json_str(m, "id"));
-        moment_cell(&t, cli_json_str(m, "at"));
-        text_cell(&t, cli_json_str(m, "job"));
-        text_cell(&t, cli_json_str(m, "hook"));
-        text_cell(&t, cli_json_str(m, "result"));
-        text_cell(&t, cli_json_str(m, "run"));
-        text_cell(&t, cli_json_str(m, "from"));
-        text_cell(&t, cli_json_str(m, "detail"));
+        text_cell(&t, json_slice(m, "id"));
+        moment_cell(&t, json_slice(m, "at"));
+        text_cell(&t, json_slice(m, "job"));
+        text_cell(&t, json_slice(m, "hook"));
+        text_cell(&t, json_slice(m, "result"));
+        text_cell(&t, json_slice(m, "run"));
+        text_cell(&t, json_slice(m, "from"));
+        text_cell(&t, json_slice(m, "detail"));
     }
     finish(v, &t);
 }
@@ -729,7 +720,7 @@ void cli_view_deliveries(struct cli_view *v, const struct json *list)
 void cli_view_contexts(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "CONTEXT", "CURRENT", "NODE", "TOKEN", NULL };
-    const struct json *contexts = members_of(list, "contexts");
+    const struct json *contexts = json_list(list, "contexts");
     struct cli_table t;
 
     if (cli_no_table(v, list, contexts, "context", "name")) {
@@ -737,13 +728,11 @@ void cli_view_contexts(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (c, contexts) {
-        bool current = false;
-        bool has_token = false;
-        (void)json_bool(json_get(c, "current"), &current);
-        (void)json_bool(json_get(c, "has_token"), &has_token);
-        text_cell(&t, cli_json_str(c, "name"));
+        const bool current = json_flag(c, "current");
+        const bool has_token = json_flag(c, "has_token");
+        text_cell(&t, json_slice(c, "name"));
         text_cell(&t, str_of(current ? "*" : ""));
-        text_cell(&t, cli_json_str(c, "node"));
+        text_cell(&t, json_slice(c, "node"));
         text_cell(&t, str_of(has_token ? "saved" : ""));
     }
     finish(v, &t);
@@ -752,7 +741,7 @@ void cli_view_contexts(struct cli_view *v, const struct json *list)
 void cli_view_secrets(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "SECRET", "SET", "BY", NULL };
-    const struct json *secrets = members_of(list, "secrets");
+    const struct json *secrets = json_list(list, "secrets");
     struct cli_table t;
 
     if (cli_no_table(v, list, secrets, "secret", "name")) {
@@ -760,9 +749,9 @@ void cli_view_secrets(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, secrets) {
-        text_cell(&t, cli_json_str(m, "name"));
-        moment_cell(&t, cli_json_str(m, "updated_at"));
-        text_cell(&t, cli_json_str(m, "by"));
+        text_cell(&t, json_slice(m, "name"));
+        moment_cell(&t, json_slice(m, "updated_at"));
+        text_cell(&t, json_slice(m, "by"));
     }
     finish(v, &t);
 }
@@ -770,10 +759,10 @@ void cli_view_secrets(struct cli_view *v, const struct json *list)
 /* Appends the image's name: "repository:tag", or "repository@digest" if it has no tag. */
 static void image_name(struct buf *out, const struct json *image)
 {
-    struct str tag = cli_json_str(image, "tag");
-    cli_text_safe(out, cli_json_str(image, "repository"));
+    struct str tag = json_slice(image, "tag");
+    cli_text_safe(out, json_slice(image, "repository"));
     (void)buf_addc(out, tag.n > 0 ? ':' : '@');
-    cli_text_safe(out, tag.n > 0 ? tag : cli_json_str(image, "digest"));
+    cli_text_safe(out, tag.n > 0 ? tag : json_slice(image, "digest"));
 }
 
 /* Adds a cell with the architecture or x86-64 level that the image's program needs. */
@@ -783,7 +772,7 @@ static void needs_cell(struct cli_table *t, const struct json *programs)
     double level = cli_json_num(programs, "x86_64_level");
     struct str one;
 
-    JSON_EACH (p, members_of(programs, "platforms")) {
+    JSON_EACH (p, json_list(programs, "platforms")) {
         if (json_str(p, &one)) {
             (void)buf_adds(&platforms, platforms.len > 0 ? " or " : "");
             (void)buf_addstr(&platforms, one);
@@ -794,7 +783,7 @@ static void needs_cell(struct cli_table *t, const struct json *programs)
     } else if (level > 1) {
         cli_table_cellf(t, CLI_PLAIN, "x86-64-v%.0f", level);
     } else {
-        text_cell(t, cli_json_str(programs, "arch"));
+        text_cell(t, json_slice(programs, "arch"));
     }
 }
 
@@ -803,7 +792,7 @@ void cli_view_images(struct cli_view *v, const struct json *list)
     static const char *const heads[] = { "REPOSITORY", "TAG",      "5DIGEST",  ">1LAYERS",
                                          ">SIZE",      ">2SHARED", ">4PUSHED", ">LAST USED",
                                          "3KEPT",      "6NEEDS",   NULL };
-    const struct json *images = members_of(list, "images");
+    const struct json *images = json_list(list, "images");
     if (v->format == CLI_FORMAT_JSON) {
         cli_view_json(v, list);
         return;
@@ -819,9 +808,9 @@ void cli_view_images(struct cli_view *v, const struct json *list)
     struct cli_table t;
     cli_table_init(&t, heads);
     JSON_EACH (image, images) {
-        text_cell(&t, cli_json_str(image, "repository"));
-        text_cell(&t, cli_json_str(image, "tag"));
-        text_cell(&t, str_slice(cli_json_str(image, "digest"), 0, 7 + 12));
+        text_cell(&t, json_slice(image, "repository"));
+        text_cell(&t, json_slice(image, "tag"));
+        text_cell(&t, str_slice(json_slice(image, "digest"), 0, 7 + 12));
         const struct json *layers = json_get(image, "layers");
         if (layers != NULL && layers->type == JSON_ARRAY) {
             cli_table_cellf(&t, CLI_PLAIN, "%zu", layers->count);
@@ -862,9 +851,9 @@ static void status_jobs(struct cli_view *v, const struct json *jobs)
     struct cli_table t;
     cli_table_init(&t, heads);
     JSON_EACH (job, jobs) {
-        text_cell(&t, cli_json_str(job, "name"));
+        text_cell(&t, json_slice(job, "name"));
         number_cell(&t, job, "revision");
-        text_cell(&t, cli_json_str(job, "image"));
+        text_cell(&t, json_slice(job, "image"));
         number_cell(&t, job, "queued");
         number_cell(&t, job, "running");
         number_cell(&t, job, "succeeded");
@@ -886,13 +875,13 @@ static void status_line(struct cli_view *v, const struct json *status)
     double nodes = cli_json_num(cluster, "nodes");
     (void)buf_addf(v->out, "%scluster%s  %.0f node%s, version ", cli_colour_on(CLI_BOLD, v->colour),
                    cli_colour_off(v->colour), nodes, nodes == 1 ? "" : "s");
-    cli_text_safe(v->out, cli_json_str(cluster, "version"));
+    cli_text_safe(v->out, json_slice(cluster, "version"));
     (void)buf_addf(v->out, "; %.0f queued, %.0f running, %.0f succeeded, %.0f failed",
                    cli_json_num(runs, "queued"), cli_json_num(runs, "running"),
                    cli_json_num(runs, "succeeded"), failures_of(runs));
     if (!cli_json_null(cluster, "tenant")) {
         (void)buf_adds(v->out, " of the tenant ");
-        cli_text_safe(v->out, cli_json_str(cluster, "tenant"));
+        cli_text_safe(v->out, json_slice(cluster, "tenant"));
     } else {
         const double count = cli_json_null(cluster, "images") ? cli_json_num(images, "count")
                                                               : cli_json_num(cluster, "images");
@@ -913,12 +902,12 @@ void cli_view_status(struct cli_view *v, const struct json *status)
     status_line(v, status);
     cli_view_savings(v, json_get(json_get(status, "cluster"), "savings"));
     headline(v, "Nodes");
-    nodes_table(v, members_of(status, "nodes"), 3);
+    nodes_table(v, json_list(status, "nodes"), 3);
     if (json_first(json_get(status, "cluster"), "quotas") != NULL) {
         headline(v, "Quotas");
         cli_view_quotas(v, json_get(status, "cluster"));
     }
-    const struct json *jobs = members_of(status, "jobs");
+    const struct json *jobs = json_list(status, "jobs");
     if (jobs->count > 0) {
         headline(v, "Jobs");
         status_jobs(v, jobs);
@@ -931,7 +920,7 @@ void cli_view_status(struct cli_view *v, const struct json *status)
     if (shown > 0 && shown < documents) {
         (void)buf_addf(v->out, "... %.0f of %.0f jobs: 'agent jobs' lists all\n", shown, documents);
     }
-    const struct json *failures = members_of(status, "failures");
+    const struct json *failures = json_list(status, "failures");
     if (failures->count > 0) {
         headline(v, "Last failures");
         runs_table(v, failures);

@@ -1,14 +1,6 @@
 /* What the jobs cost: the view of `agent advise`, and the saving in `agent status`. */
 #include "agent/cli/cli_internal.h"
 
-static const struct json *list_of(const struct json *root, const char *key)
-{
-    static const struct json none = { .type = JSON_ARRAY };
-    const struct json *list = json_get(root, key);
-
-    return list != NULL && list->type == JSON_ARRAY ? list : &none;
-}
-
 static void ratio_cell(struct cli_table *t, const struct json *ratio, bool is_reference)
 {
     if (ratio == NULL) {
@@ -25,8 +17,8 @@ static void class_row(struct cli_table *t, const struct json *c, bool is_referen
 {
     AUTO_BUF struct buf seconds = BUF_INIT(64);
 
-    cli_table_cell(t, CLI_PLAIN, cli_json_str(c, "class"));
-    cli_table_cell(t, CLI_BOLD, cli_json_str(c, "node"));
+    cli_table_cell(t, CLI_PLAIN, json_slice(c, "class"));
+    cli_table_cell(t, CLI_BOLD, json_slice(c, "node"));
     cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(c, "nodes"));
     if (cli_json_null(c, "cpu_seconds")) {
         (void)buf_addc(&seconds, '-');
@@ -55,7 +47,7 @@ static void sentences(struct cli_view *v, const struct json *list)
     }
     JSON_EACH (item, list) {
         struct str text;
-        cli_text_safe(v->out, json_str(item, &text) ? text : cli_json_str(item, "text"));
+        cli_text_safe(v->out, json_str(item, &text) ? text : json_slice(item, "text"));
         (void)buf_addc(v->out, '\n');
     }
 }
@@ -72,32 +64,31 @@ void cli_view_advice(struct cli_view *v, const struct json *root)
         cli_view_json(v, root);
         return;
     }
-    JSON_EACH (c, list_of(root, "classes")) {
+    JSON_EACH (c, json_list(root, "classes")) {
         priced = priced || !cli_json_null(c, "processor_price");
     }
     if (!priced) {
         heads[FIRST_COST_COLUMN] = NULL;
     }
     cli_table_init(&t, heads);
-    JSON_EACH (c, list_of(root, "classes")) {
-        class_row(&t, c, str_eq(cli_json_str(c, "class"), cli_json_str(root, "reference")), priced);
+    JSON_EACH (c, json_list(root, "classes")) {
+        class_row(&t, c, str_eq(json_slice(c, "class"), json_slice(root, "reference")), priced);
     }
     (void)cli_table_render(&t, v);
     cli_table_release(&t);
-    sentences(v, list_of(root, "changes"));
-    sentences(v, list_of(root, "oversized"));
-    sentences(v, list_of(root, "notes"));
+    sentences(v, json_list(root, "changes"));
+    sentences(v, json_list(root, "oversized"));
+    sentences(v, json_list(root, "notes"));
 }
 
 void cli_view_savings(struct cli_view *v, const struct json *savings)
 {
     const double jobs = cli_json_num(savings, "jobs");
-    bool about = false;
 
     if (cli_json_null(savings, "share")) {
         return;
     }
-    (void)json_bool(json_get(savings, "about"), &about);
+    const bool about = json_flag(savings, "about");
     (void)buf_addf(v->out, "%ssaved%s    %s%.0f %% of processor time (",
                    cli_colour_on(CLI_GREEN, v->colour), cli_colour_off(v->colour),
                    about ? "about " : "", cli_json_num(savings, "share") * 100);

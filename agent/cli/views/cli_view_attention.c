@@ -6,8 +6,8 @@ enum { SHOWN_PER_CODE = 20, SHOWN_MISSING = 3, AGE_MIN_US = 5 * 1000 * 1000 };
 
 static void print_code(struct cli_view *v, const struct json *problem, size_t width)
 {
-    const struct str code = cli_json_str(problem, "code");
-    const bool is_info = str_eqs(cli_json_str(problem, "severity"), "info");
+    const struct str code = json_slice(problem, "code");
+    const bool is_info = str_eqs(json_slice(problem, "severity"), "info");
 
     (void)buf_adds(v->out, cli_colour_on(is_info ? CLI_YELLOW : CLI_RED, v->colour));
     cli_text_safe(v->out, code);
@@ -19,9 +19,9 @@ static void print_problem(struct cli_view *v, const struct json *problem, size_t
     const int64_t at_us = cli_json_time(problem, "at");
 
     print_code(v, problem, width);
-    cli_text_safe(v->out, cli_json_str(problem, "detail"));
+    cli_text_safe(v->out, json_slice(problem, "detail"));
     (void)buf_adds(v->out, ": ");
-    cli_text_safe(v->out, cli_json_str(problem, "help"));
+    cli_text_safe(v->out, json_slice(problem, "help"));
     if (at_us != 0 && v->now_us - at_us >= AGE_MIN_US) {
         (void)buf_adds(v->out, "  (");
         cli_text_age(v->out, v->now_us, at_us);
@@ -47,16 +47,16 @@ static void print_problems(struct cli_view *v, const struct json *problems)
     size_t alike = 0;
 
     JSON_EACH (p, problems) {
-        const size_t len = cli_json_str(p, "code").n;
+        const size_t len = json_slice(p, "code").n;
         width = len > width ? len : width;
     }
     JSON_EACH (p, problems) {
         const size_t shown =
-            str_eqs(cli_json_str(p, "code"), "node_missing") ? SHOWN_MISSING : SHOWN_PER_CODE;
+            str_eqs(json_slice(p, "code"), "node_missing") ? SHOWN_MISSING : SHOWN_PER_CODE;
         if (++alike <= shown) {
             print_problem(v, p, width);
         }
-        if (str_eq(cli_json_str(p, "code"), cli_json_str(p->next, "code"))) {
+        if (str_eq(json_slice(p, "code"), json_slice(p->next, "code"))) {
             continue;
         }
         if (alike > shown) {

@@ -21,7 +21,7 @@ void cli_view_audit(struct cli_view *v, const struct json *list)
             if (keys[i] == NULL) {
                 cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(m, "status"));
             } else {
-                const struct str text = cli_json_str(m, keys[i]);
+                const struct str text = json_slice(m, keys[i]);
                 cli_table_cell(&t, CLI_PLAIN, text.n != 0 ? text : STR("-"));
             }
         }

@@ -35,7 +35,7 @@ void cli_data_offered(struct buf *out, const struct json *node)
      */
     for (const struct json *d = json_first(node, "devices"); d != NULL; d = d->next) {
         usable += cli_json_null(d, "out") ? 1 : 0;
-        if (usable != 0 && !str_eq(cli_json_str(d, "kind"), cli_json_str(d->next, "kind"))) {
+        if (usable != 0 && !str_eq(json_slice(d, "kind"), json_slice(d->next, "kind"))) {
             (void)buf_addf(out, "%s%u*%s", out->len > from ? "," : "", usable,
                            json_text(d, "kind"));
             usable = 0;

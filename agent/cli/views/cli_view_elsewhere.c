@@ -9,8 +9,8 @@ static int by_key(const void *a, const void *b)
 {
     const struct json *const *x = a;
     const struct json *const *y = b;
-    int order = str_cmp(cli_json_str(*x, "key"), cli_json_str(*y, "key"));
-    return order != 0 ? order : str_cmp(cli_json_str(*x, "owner"), cli_json_str(*y, "owner"));
+    int order = str_cmp(json_slice(*x, "key"), json_slice(*y, "key"));
+    return order != 0 ? order : str_cmp(json_slice(*x, "owner"), json_slice(*y, "owner"));
 }
 
 /* Is the key "repository:tag" among the queried node's images? */
@@ -19,8 +19,8 @@ static bool is_here(const struct json *images, struct str key)
     ptrdiff_t colon = str_rfind(key, ':');
     JSON_EACH (image, images) {
         if (colon > 0 &&
-            str_eq(cli_json_str(image, "repository"), str_slice(key, 0, (size_t)colon)) &&
-            str_eq(cli_json_str(image, "tag"), str_slice(key, (size_t)colon + 1, SIZE_MAX))) {
+            str_eq(json_slice(image, "repository"), str_slice(key, 0, (size_t)colon)) &&
+            str_eq(json_slice(image, "tag"), str_slice(key, (size_t)colon + 1, SIZE_MAX))) {
             return true;
         }
     }
@@ -34,7 +34,7 @@ static void nodes_cell(struct cli_table *t, const struct json *const *rows, size
     AUTO_BUF struct buf b = BUF_INIT(4096);
     for (size_t i = 0; i < n && i < NAMED; i++) {
         (void)buf_adds(&b, i > 0 ? ", " : "");
-        (void)buf_addstr(&b, cli_json_str(rows[i], "owner"));
+        (void)buf_addstr(&b, json_slice(rows[i], "owner"));
     }
     if (n > NAMED) {
         (void)buf_addf(&b, " and %zu more", n - NAMED);
@@ -54,7 +54,7 @@ void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struc
         return;
     }
     JSON_EACH (row, all) {
-        struct str key = cli_json_str(row, "key");
+        struct str key = json_slice(row, "key");
         if (key.n > 0 && !is_here(images, key)) {
             rows[n++] = row;
         }
@@ -66,8 +66,8 @@ void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struc
     struct cli_table t;
     cli_table_init(&t, heads);
     for (size_t i = 0, same; i < n; i += same) {
-        struct str key = cli_json_str(rows[i], "key");
-        for (same = 1; i + same < n && str_eq(cli_json_str(rows[i + same], "key"), key); same++) {
+        struct str key = json_slice(rows[i], "key");
+        for (same = 1; i + same < n && str_eq(json_slice(rows[i + same], "key"), key); same++) {
         }
         cli_table_cell(&t, CLI_PLAIN, key);
         nodes_cell(&t, rows + i, same);

@@ -22,7 +22,7 @@ static bool is_scored(const struct json *c)
 
 static bool is_full(const struct json *c)
 {
-    return str_eqs(cli_json_str(c, "verdict"), "busy") || json_flag(c, "batch_full") ||
+    return str_eqs(json_slice(c, "verdict"), "busy") || json_flag(c, "batch_full") ||
            json_flag(c, "job_full");
 }
 
@@ -63,7 +63,7 @@ static double rank_by_end(const struct json *c)
 /* The other policies compare loads, and their score is the share of a node that is in use. */
 static bool compares_times(const struct json *root)
 {
-    return str_eqs(cli_json_str(root, "policy"), "learned");
+    return str_eqs(json_slice(root, "policy"), "learned");
 }
 
 static double rank_by_load(const struct json *c)
@@ -74,13 +74,13 @@ static double rank_by_load(const struct json *c)
 /* Returns the name of the node that got the run, or that the run waits for; else "". */
 static struct str read_chosen_name(const struct json *root)
 {
-    return cli_json_str(root, cli_json_null(root, "node") ? "waits_for" : "node");
+    return json_slice(root, cli_json_null(root, "node") ? "waits_for" : "node");
 }
 
 static const struct json *find_chosen(const struct json *root)
 {
-    JSON_EACH (c, cli_json_list(root, "candidates")) {
-        if (str_eq(cli_json_str(c, "node"), read_chosen_name(root))) {
+    JSON_EACH (c, json_list(root, "candidates")) {
+        if (str_eq(json_slice(c, "node"), read_chosen_name(root))) {
             return c;
         }
     }
@@ -96,7 +96,7 @@ static const struct json *find_rival(const struct json *root, const struct json 
     const struct json *earliest = NULL;
     const struct json *entry = NULL;
 
-    JSON_EACH (c, cli_json_list(root, "candidates")) {
+    JSON_EACH (c, json_list(root, "candidates")) {
         if (c != chosen && !isinf(rank_by_end(c))) {
             earliest = earliest == NULL || rank_by_end(c) < rank_by_end(earliest) ? c : earliest;
             entry = json_flag(c, "local") ? c : entry;
@@ -156,14 +156,14 @@ static void add_expectation(struct buf *b, const struct json *root, const struct
         (void)buf_adds(b, ", ");
         cli_text_seconds(b, lead);
         (void)buf_adds(b, " sooner than on ");
-        cli_text_safe(b, cli_json_str(rival, "node"));
+        cli_text_safe(b, json_slice(rival, "node"));
         (void)buf_adds(b, json_flag(rival, "local") ? ", the entry node" : "");
     } else if (lead < 0) {
         (void)buf_adds(b, ".\n");
-        cli_text_safe(b, cli_json_str(rival, "node"));
+        cli_text_safe(b, json_slice(rival, "node"));
         (void)buf_adds(b, " would be ");
         cli_text_seconds(b, -lead);
-        (void)buf_addf(b, " sooner%s", find_objection(cli_json_str(root, "basis"), chosen, rival));
+        (void)buf_addf(b, " sooner%s", find_objection(json_slice(root, "basis"), chosen, rival));
     }
     (void)buf_adds(b, t.run_known ? "." : ".\nThe job's run time has not been measured yet.");
 }
@@ -195,7 +195,7 @@ static const char *describe_basis(const struct json *root)
         return " is busy with the same job, and the run waits until one of those runs has ended.";
     }
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
-        if (str_eqs(cli_json_str(root, "basis"), texts[i].basis)) {
+        if (str_eqs(json_slice(root, "basis"), texts[i].basis)) {
             return texts[i].text;
         }
     }
@@ -206,7 +206,7 @@ static void add_least_wait(struct buf *b, const struct json *root)
 {
     double least = INFINITY;
 
-    JSON_EACH (c, cli_json_list(root, "candidates")) {
+    JSON_EACH (c, json_list(root, "candidates")) {
         const double wait = is_scored(c) ? read_times(c).wait : 0;
         least = wait > 0 && wait < least ? wait : least;
     }
@@ -227,9 +227,9 @@ static void print_headline(struct cli_view *v, const struct json *root)
         if (chosen != NULL && compares_times(root) && !isinf(rank_by_end(chosen))) {
             add_expectation(&b, root, chosen);
         }
-    } else if (cli_json_str(root, "detail").n != 0) {
+    } else if (json_slice(root, "detail").n != 0) {
         (void)buf_adds(&b, "the run ");
-        cli_text_safe(&b, cli_json_str(root, "detail"));
+        cli_text_safe(&b, json_slice(root, "detail"));
     } else if (cli_json_null(root, "possible")) {
         (void)buf_adds(&b, "the run is not placed yet");
     } else if (json_flag(root, "possible")) {
@@ -248,7 +248,7 @@ static void print_headline(struct cli_view *v, const struct json *root)
 static void add_worker(struct buf *b, const struct json *worker)
 {
     const double wait = cli_json_num(worker, "wait_seconds");
-    const bool own = str_eqs(cli_json_str(worker, "source"), "node");
+    const bool own = str_eqs(json_slice(worker, "source"), "node");
 
     if (worker == NULL) {
         return;
@@ -293,23 +293,23 @@ static void add_load_notes(struct buf *b, const struct json *c)
 static void add_verdict_cell(struct cli_table *t, const struct json *c)
 {
     AUTO_BUF struct buf b = BUF_INIT(512);
-    struct str verdict = cli_json_str(c, "verdict");
+    struct str verdict = json_slice(c, "verdict");
 
     cli_text_safe(&b, verdict);
-    if (cli_json_str(c, "requirement").n > 0) {
+    if (json_slice(c, "requirement").n > 0) {
         (void)buf_adds(&b, " ");
-        cli_text_safe(&b, cli_json_str(c, "requirement"));
+        cli_text_safe(&b, json_slice(c, "requirement"));
     }
-    if (cli_json_str(c, "needs").n > 0) {
+    if (json_slice(c, "needs").n > 0) {
         (void)buf_adds(&b, " (needs ");
-        cli_text_safe(&b, cli_json_str(c, "needs"));
+        cli_text_safe(&b, json_slice(c, "needs"));
         (void)buf_adds(&b, ", has ");
-        cli_text_safe(&b, cli_json_str(c, "has"));
+        cli_text_safe(&b, json_slice(c, "has"));
         (void)buf_addc(&b, ')');
     }
-    if (cli_json_str(c, "detail").n > 0) {
+    if (json_slice(c, "detail").n > 0) {
         (void)buf_adds(&b, ": ");
-        cli_text_safe(&b, cli_json_str(c, "detail"));
+        cli_text_safe(&b, json_slice(c, "detail"));
     }
     bool warm = false;
     if (json_bool(json_get(c, "caches_warm"), &warm)) {
@@ -368,7 +368,7 @@ static void print_candidates(struct cli_view *v, const struct json *root)
                                               ">+ START", ">+ RUN", ">= END", "VERDICT",
                                               NULL };
     static const char *const load_heads[] = { "", "NODE", ">LOAD", "VERDICT", NULL };
-    const struct json *all = cli_json_list(root, "candidates");
+    const struct json *all = json_list(root, "candidates");
     const struct json *chosen = find_chosen(root);
     const bool timed = compares_times(root);
     const struct json *c = NULL;
@@ -377,7 +377,7 @@ static void print_candidates(struct cli_view *v, const struct json *root)
     cli_table_init(&t, timed ? time_heads : load_heads);
     while ((c = cli_next_by_rank(all, c, timed ? rank_by_end : rank_by_load)) != NULL) {
         cli_table_cell(&t, CLI_GREEN, c == chosen ? STR("*") : STR(""));
-        cli_table_cell(&t, c == chosen ? CLI_BOLD : CLI_PLAIN, cli_json_str(c, "node"));
+        cli_table_cell(&t, c == chosen ? CLI_BOLD : CLI_PLAIN, json_slice(c, "node"));
         if (timed) {
             add_time_cells(&t, c);
         } else if (is_scored(c)) {
@@ -401,7 +401,7 @@ static void print_candidates(struct cli_view *v, const struct json *root)
 /* Prints the image's own requirements and its size. */
 static void print_image(struct cli_view *v, const struct json *root)
 {
-    struct str needs = cli_json_str(root, "image_needs");
+    struct str needs = json_slice(root, "image_needs");
     const struct json *without = json_get(root, "image_without");
     double bytes = cli_json_num(root, "image_bytes");
     struct str name;
@@ -465,14 +465,14 @@ void cli_view_explain(struct cli_view *v, const struct json *root)
         return;
     }
     print_headline(v, root);
-    if (cli_json_list(root, "candidates")->count != 0) {
+    if (json_list(root, "candidates")->count != 0) {
         print_candidates(v, root);
     }
     print_size(v, root);
-    print_field(v, "node", cli_json_null(root, "node") ? STR("none") : cli_json_str(root, "node"));
-    print_field(v, "basis", cli_json_str(root, "basis"));
-    print_field(v, "policy", cli_json_str(root, "policy"));
-    print_field(v, "profile", cli_json_str(root, "profile_key"));
+    print_field(v, "node", cli_json_null(root, "node") ? STR("none") : json_slice(root, "node"));
+    print_field(v, "basis", json_slice(root, "basis"));
+    print_field(v, "policy", json_slice(root, "policy"));
+    print_field(v, "profile", json_slice(root, "profile_key"));
     print_image(v, root);
     (void)buf_addc(v->out, '\n');
 }

@@ -37,7 +37,7 @@ void cli_view_history(struct cli_view *v, const struct json *root)
         if (there <= 0) {
             continue;
         }
-        cli_table_cellf(&t, CLI_PLAIN, "%.*sZ", STR_ARG(str_slice(cli_json_str(b, "at"), 0, 16)));
+        cli_table_cellf(&t, CLI_PLAIN, "%.*sZ", STR_ARG(str_slice(json_slice(b, "at"), 0, 16)));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(b, "succeeded"));
         cli_table_cellf(&t, failed > 0 ? CLI_RED : CLI_PLAIN, "%.0f", failed);
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(b, "cancelled"));

@@ -30,7 +30,7 @@ static void add_limit_cell(struct cli_table *t, const struct json *value,
 static void add_description_cell(struct cli_table *t, const struct json *job)
 {
     enum { SHOWN_BYTES = 40 };
-    struct str rest = str_trim(cli_json_str(job, "description"));
+    struct str rest = str_trim(json_slice(job, "description"));
     struct str line = STR("-");
 
     (void)str_split(&rest, '\n', &line);
@@ -40,7 +40,7 @@ static void add_description_cell(struct cli_table *t, const struct json *job)
 
 void cli_view_jobs(struct cli_view *v, const struct json *list)
 {
-    const struct json *jobs = cli_json_list(list, "jobs");
+    const struct json *jobs = json_list(list, "jobs");
     const char *description = NULL; /* the last column exists only if some job has a description */
     struct cli_table t;
 
@@ -55,10 +55,10 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
     cli_table_init(&t, heads);
     JSON_EACH (job, jobs) {
         AUTO_BUF struct buf age = BUF_INIT(64);
-        add_text_cell(&t, cli_json_str(job, "name"));
+        add_text_cell(&t, json_slice(job, "name"));
         cli_table_cellf(&t, CLI_PLAIN, cli_json_null(job, "revision") ? "-" : "%.0f",
                         cli_json_num(job, "revision"));
-        add_text_cell(&t, cli_json_str(job, "image"));
+        add_text_cell(&t, json_slice(job, "image"));
         if (cli_json_null(job, "memory")) {
             add_text_cell(&t, STR("learned"));
         } else {

@@ -94,9 +94,7 @@ static void row_json(struct cli_view *v, const char *name, const struct json *va
     if (json_str(value, &s)) {
         (void)buf_addstr(&b, s);
     } else {
-        struct json_w w;
-        json_w_init(&w, &b, false);
-        json_w_value(&w, value);
+        json_format(&b, value);
     }
     row(v, name, buf_str(&b));
 }
@@ -109,7 +107,7 @@ static void row_time(struct cli_view *v, const char *name, const struct json *o,
         return;
     }
     AUTO_BUF struct buf b = BUF_INIT(256);
-    (void)buf_addstr(&b, cli_json_str(o, key));
+    (void)buf_addstr(&b, json_slice(o, key));
     (void)buf_adds(&b, "  (");
     cli_text_age(&b, v->now_us, us);
     (void)buf_adds(&b, " ago)");
@@ -137,9 +135,7 @@ static void words(struct buf *out, const struct json *list, const char *between)
         } else if (json_real(item, &d)) {
             (void)buf_addf(out, "%g", d);
         } else {
-            struct json_w w;
-            json_w_init(&w, out, false);
-            json_w_value(&w, item);
+            json_format(out, item);
         }
     }
 }
@@ -181,7 +177,7 @@ static bool add_time(const struct json *run, const char *word, const char *key, 
 
 static void add_times(const struct json *run, struct buf *b)
 {
-    struct str kind = cli_json_str(run, "start_kind");
+    struct str kind = json_slice(run, "start_kind");
 
     (void)add_time(run, "queued", "queue_seconds", b);
     if (add_time(run, "set up", "start_seconds", b) && kind.n > 0) {
@@ -198,7 +194,7 @@ static void add_cause(struct buf *b, const struct json *cause)
     static const char *const members[] = { "trigger", "topic", "run", "state" };
 
     for (size_t i = 0; i < ARRAY_LEN(members); i++) {
-        struct str s = cli_json_str(cause, members[i]);
+        struct str s = json_slice(cause, members[i]);
         if (s.n != 0) {
             (void)buf_adds(b, i == 2 ? ", caused by run " : " ");
             cli_text_safe(b, s);
@@ -217,8 +213,7 @@ static void run_data(struct cli_view *v, const struct json *run)
     }
     (void)buf_adds(&b, ", output ");
     cli_text_bytes(&b, cli_json_num(run, "output_bytes"));
-    bool cut = false;
-    if (json_bool(json_get(run, "output_truncated"), &cut) && cut) {
+    if (json_flag(run, "output_truncated")) {
         (void)buf_adds(&b, " (truncated)");
     }
     (void)buf_adds(&b, ", log ");
@@ -228,7 +223,7 @@ static void run_data(struct cli_view *v, const struct json *run)
 
 static bool is_on_disk(const struct json *run)
 {
-    return str_eqs(cli_json_str(json_get(run, "limits"), "disk_on"), "disk");
+    return str_eqs(json_slice(json_get(run, "limits"), "disk_on"), "disk");
 }
 
 static void run_disk(struct cli_view *v, const struct json *run)
@@ -254,7 +249,7 @@ static void run_disk(struct cli_view *v, const struct json *run)
 static void run_attachments(struct cli_view *v, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
-    const struct str caches = cli_json_str(run, "caches");
+    const struct str caches = json_slice(run, "caches");
     const double count = cli_json_num(run, "files_count");
     if (count > 0) {
         cli_data_count(&b, count);
@@ -308,7 +303,7 @@ static void run_limits(struct cli_view *v, const struct json *limits)
         (void)add_time(limits, "time", "timeout_seconds", &b);
     }
     (void)buf_adds(&b, ", network ");
-    (void)buf_addstr(&b, cli_json_str(limits, "network"));
+    (void)buf_addstr(&b, json_slice(limits, "network"));
     row(v, "limits", buf_str(&b));
 }
 
@@ -331,7 +326,7 @@ static void run_network(struct cli_view *v, const struct json *r)
 static void run_cache(struct cli_view *v, const struct json *r)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
-    struct str class = cli_json_str(r, "cache_class");
+    struct str class = json_slice(r, "cache_class");
     if (class.n == 0) {
         return;
     }
@@ -412,9 +407,9 @@ static void run_refused(struct cli_view *v, const struct json *refused)
     if (refused != NULL) {
         const double count = cli_json_num(refused, "count");
         (void)buf_addf(&b, "%.0f connection%s, first to ", count, count == 1 ? "" : "s");
-        cli_text_safe(&b, cli_json_str(refused, "first"));
+        cli_text_safe(&b, json_slice(refused, "first"));
         (void)buf_adds(&b, " (");
-        cli_text_safe(&b, cli_json_str(refused, "reason"));
+        cli_text_safe(&b, json_slice(refused, "reason"));
         (void)buf_addc(&b, ')');
         row(v, "refused", buf_str(&b));
     }
@@ -490,7 +485,7 @@ static void run_resources(struct cli_view *v, const struct json *run)
     (void)buf_adds(&b, "peak ");
     cli_text_bytes(
         &b, cli_json_null(r, "memory_peak_bytes") ? -1 : cli_json_num(r, "memory_peak_bytes"));
-    struct str source = cli_json_str(r, "memory_peak_source");
+    struct str source = json_slice(r, "memory_peak_source");
     if (source.n > 0 && !cli_json_null(r, "memory_peak_bytes")) {
         (void)buf_adds(&b, " (");
         (void)buf_addstr(&b, source);
@@ -517,8 +512,8 @@ static void run_resources(struct cli_view *v, const struct json *run)
 static void run_state(struct cli_view *v, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(4096);
-    struct str state = cli_json_str(run, "state");
-    struct str reason = cli_json_str(run, "reason");
+    struct str state = json_slice(run, "state");
+    struct str reason = json_slice(run, "reason");
     cli_text_safe(&b, state);
     if (reason.n > 0) {
         (void)buf_adds(&b, " (");
@@ -551,17 +546,17 @@ static void run_attempts(struct cli_view *v, const struct json *attempts)
     cli_table_init(&t, heads);
     JSON_EACH (a, attempts) {
         AUTO_BUF struct buf b = BUF_INIT(256);
-        struct str state = cli_json_str(a, "state");
+        struct str state = json_slice(a, "state");
         int64_t started = cli_json_time(a, "started_at");
         int64_t ended = cli_json_time(a, "ended_at");
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(a, "attempt"));
         cli_table_cell(&t, cli_state_colour(state), state);
-        if (str_eqs(cli_json_str(a, "reason"), "exit")) {
+        if (str_eqs(json_slice(a, "reason"), "exit")) {
             cli_table_cellf(&t, CLI_PLAIN, "exit %.0f", cli_json_num(a, "exit_code"));
         } else {
-            cli_table_cell(&t, CLI_PLAIN, cli_json_str(a, "reason"));
+            cli_table_cell(&t, CLI_PLAIN, json_slice(a, "reason"));
         }
-        cli_table_cell(&t, CLI_PLAIN, cli_json_str(a, "node"));
+        cli_table_cell(&t, CLI_PLAIN, json_slice(a, "node"));
         if (started != 0 && ended != 0) {
             cli_text_seconds(&b, (double)(ended - started) / 1e6);
         }
@@ -576,7 +571,7 @@ static void run_attempts(struct cli_view *v, const struct json *attempts)
             cli_text_bytes(&b, cli_json_num(a, "memory_peak_bytes"));
         }
         cli_table_cell(&t, CLI_PLAIN, buf_str(&b));
-        cli_table_cell(&t, CLI_PLAIN, cli_json_str(a, "detail"));
+        cli_table_cell(&t, CLI_PLAIN, json_slice(a, "detail"));
     }
     (void)cli_table_render(&t, v);
     cli_table_release(&t);
@@ -588,7 +583,7 @@ void cli_view_run(struct cli_view *v, const struct json *run)
         cli_view_json(v, run);
         return;
     }
-    struct str id = cli_json_str(run, "id");
+    struct str id = json_slice(run, "id");
     if (v->format != CLI_FORMAT_TABLE) {
         (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "run/" : "");
         cli_text_safe(v->out, id);
@@ -598,13 +593,13 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     AUTO_BUF struct buf b = BUF_INIT(4096);
     row(v, "run", id);
     if (!cli_json_null(run, "job")) {
-        (void)buf_addstr(&b, cli_json_str(run, "job"));
+        (void)buf_addstr(&b, json_slice(run, "job"));
         (void)buf_addf(&b, " (revision %.0f)", cli_json_num(run, "revision"));
         row(v, "job", buf_str(&b));
     }
     run_state(v, run);
-    row_if(v, "waits for", cli_json_str(run, "waits_for"));
-    row_if(v, "detail", cli_json_str(run, "detail"));
+    row_if(v, "waits for", json_slice(run, "waits_for"));
+    row_if(v, "detail", json_slice(run, "detail"));
     buf_reset(&b);
     (void)cli_run_progress(&b, run);
     row_if(v, "progress", buf_str(&b));
@@ -615,22 +610,22 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     }
     FIELDS_EACH (f, run_fields) {
         if (f->label != NULL) {
-            row_if(v, f->label, cli_json_str(run, f->name.p));
+            row_if(v, f->label, json_slice(run, f->name.p));
         }
     }
     row_command(v, "command", json_get(run, "command"));
     buf_reset(&b);
-    (void)buf_addstr(&b, cli_json_str(run, "node"));
+    (void)buf_addstr(&b, json_slice(run, "node"));
     (void)buf_addf(&b, "%sattempt %.0f, trigger ", b.len > 0 ? ", " : "",
                    cli_json_num(run, "attempt"));
-    (void)buf_addstr(&b, cli_json_str(run, "trigger"));
+    (void)buf_addstr(&b, json_slice(run, "trigger"));
     add_cause(&b, json_get(run, "cause"));
     row(v, "node", buf_str(&b));
     buf_reset(&b);
     cli_worker_of_run(&b, run);
     row_if(v, "worker", buf_str(&b));
-    row_if(v, "token", cli_json_str(json_get(run, "cause"), "token"));
-    row_if(v, "trace", cli_json_str(json_get(run, "cause"), "traceparent"));
+    row_if(v, "token", json_slice(json_get(run, "cause"), "token"));
+    row_if(v, "trace", json_slice(json_get(run, "cause"), "traceparent"));
     row_time(v, "created", run, "created_at");
     run_due(v, run);
     row_time(v, "started", run, "started_at");
@@ -651,7 +646,7 @@ static void worker_use(struct cli_view *v, const struct json *worker)
     AUTO_BUF struct buf b = BUF_INIT(1024);
     cli_data_count(&b, cli_json_num(worker, "runs"));
     row(v, "runs", buf_str(&b));
-    row_if(v, "busy with", cli_json_str(worker, "run"));
+    row_if(v, "busy with", json_slice(worker, "run"));
     buf_reset(&b);
     (void)add_time(worker, "init", "init_seconds", &b);
     (void)add_time(worker, "CPU between runs", "idle_cpu_seconds", &b);
@@ -674,22 +669,22 @@ void cli_view_worker(struct cli_view *v, const struct json *worker)
     }
     if (v->format != CLI_FORMAT_TABLE) {
         (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "worker/" : "");
-        cli_text_safe(v->out, cli_json_str(worker, "id"));
+        cli_text_safe(v->out, json_slice(worker, "id"));
         (void)buf_addc(v->out, '\n');
         return;
     }
     AUTO_BUF struct buf b = BUF_INIT(4096);
-    row(v, "worker", cli_json_str(worker, "id"));
+    row(v, "worker", json_slice(worker, "id"));
     (void)buf_addf(&b, "%s (revision %.0f)", json_text(worker, "job"),
                    cli_json_num(worker, "revision"));
     row(v, "job", buf_str(&b));
-    row_if(v, "key", cli_json_str(worker, "key"));
+    row_if(v, "key", json_slice(worker, "key"));
     buf_reset(&b);
     cli_worker_state(&b, worker);
     row(v, "state", buf_str(&b));
-    row_if(v, "detail", cli_json_str(worker, "detail"));
-    row(v, "node", cli_json_str(worker, "node"));
-    row(v, "speaks", cli_json_str(worker, "speaks"));
+    row_if(v, "detail", json_slice(worker, "detail"));
+    row(v, "node", json_slice(worker, "node"));
+    row(v, "speaks", json_slice(worker, "speaks"));
     row_time(v, "started", worker, "started_at");
     row_time(v, "idle since", worker, "idle_since");
     row_time(v, "ended", worker, "ended_at");
@@ -741,8 +736,7 @@ static void job_each(struct cli_view *v, const char *name, const struct json *li
 static void job_worker(struct cli_view *v, const struct json *worker)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
-    bool per_key = false;
-    (void)buf_addstr(&b, cli_json_str(worker, "speaks"));
+    (void)buf_addstr(&b, json_slice(worker, "speaks"));
     if (!cli_json_null(worker, "port")) {
         (void)buf_addf(&b, " (port %.0f, path %s)", cli_json_num(worker, "port"),
                        json_text(worker, "path"));
@@ -755,7 +749,7 @@ static void job_worker(struct cli_view *v, const struct json *worker)
     if (cli_json_num(worker, "concurrency") > 1) {
         (void)buf_addf(&b, ", concurrency %.0f", cli_json_num(worker, "concurrency"));
     }
-    (void)json_bool(json_get(worker, "per_key"), &per_key);
+    const bool per_key = json_flag(worker, "per_key");
     (void)buf_adds(&b, per_key ? ", per_key" : "");
     row(v, "worker", buf_str(&b));
 }
@@ -768,7 +762,7 @@ static void job_member(struct cli_view *v, const struct json *job, const struct 
     if (str_ends(item->key, "_at")) {
         row_time(v, name, job, name);
     } else if (strcmp(name, "description") == 0) {
-        cli_view_lines(v, name, cli_json_str(job, name));
+        cli_view_lines(v, name, json_slice(job, name));
     } else if (strcmp(name, "command") == 0 || strcmp(name, "entrypoint") == 0) {
         row_command(v, name, item);
     } else if (strcmp(name, "triggers") == 0 && item->type == JSON_OBJECT) {
@@ -797,11 +791,11 @@ void cli_view_job(struct cli_view *v, const struct json *job)
     }
     if (v->format != CLI_FORMAT_TABLE) {
         (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "job/" : "");
-        cli_text_safe(v->out, cli_json_str(job, "name"));
+        cli_text_safe(v->out, json_slice(job, "name"));
         (void)buf_addc(v->out, '\n');
         return;
     }
-    row(v, "job", cli_json_str(job, "name"));
+    row(v, "job", json_slice(job, "name"));
     JSON_EACH (item, job) {
         if (!str_eqs(item->key, "name")) {
             job_member(v, job, item);
@@ -891,7 +885,7 @@ void cli_view_node(struct cli_view *v, const struct json *node)
     }
     if (v->format != CLI_FORMAT_TABLE) {
         (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "node/" : "");
-        cli_text_safe(v->out, cli_json_str(node, "name"));
+        cli_text_safe(v->out, json_slice(node, "name"));
         (void)buf_addc(v->out, '\n');
         return;
     }
@@ -939,17 +933,17 @@ void cli_view_node(struct cli_view *v, const struct json *node)
 void cli_view_delivery(struct cli_view *v, const struct json *d)
 {
     static const char *const texts[] = { "id", "job", "hook", "from", "result", "run", "detail" };
-    struct str body = cli_json_str(d, "body");
+    struct str body = json_slice(d, "body");
 
     if (v->format != CLI_FORMAT_TABLE) {
         cli_view_json(v, d);
         return;
     }
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
-        row_if(v, texts[i], cli_json_str(d, texts[i]));
+        row_if(v, texts[i], json_slice(d, texts[i]));
     }
     row_time(v, "at", d, "at");
-    row_if(v, "query", cli_json_str(d, "query"));
+    row_if(v, "query", json_slice(d, "query"));
     const struct json *headers = json_get(d, "headers");
     const char *name = "headers";
     if (headers != NULL && headers->type == JSON_OBJECT) {
@@ -967,5 +961,5 @@ void cli_view_delivery(struct cli_view *v, const struct json *d)
         cli_text_safe(v->out, line);
         (void)buf_addc(v->out, '\n');
     }
-    row_if(v, "body (base64)", cli_json_str(d, "body_base64"));
+    row_if(v, "body (base64)", json_slice(d, "body_base64"));
 }

@@ -32,7 +32,7 @@ bool cli_step_is_last(const struct json *step)
 
     for (const struct json *later = step->next; later != NULL; later = later->next) {
         for (const struct json *v = json_first(later, "after"); json_str(v, &job); v = v->next) {
-            if (get_current_run(later) != NULL && str_eq(job, cli_json_str(step, "job"))) {
+            if (get_current_run(later) != NULL && str_eq(job, json_slice(step, "job"))) {
                 return false;
             }
         }
@@ -42,9 +42,9 @@ bool cli_step_is_last(const struct json *step)
 
 const struct json *cli_pipeline_find_failure(const struct json *pipeline)
 {
-    JSON_EACH (step, cli_json_list(pipeline, "steps")) {
+    JSON_EACH (step, json_list(pipeline, "steps")) {
         const struct json *run = get_current_run(step);
-        if (str_among(cli_json_str(run, "state"), "failed timed_out lost")) {
+        if (str_among(json_slice(run, "state"), "failed timed_out lost")) {
             return run;
         }
     }
@@ -63,7 +63,7 @@ static void add_cell(struct cli_table *t, struct buf *text)
 static void add_processor(struct buf *out, const struct json *node)
 {
     AUTO_BUF struct buf features = BUF_INIT(CELL_MAX);
-    struct str brand = cli_json_str(node, "brand");
+    struct str brand = json_slice(node, "brand");
     struct str word;
 
     while (str_split(&brand, ' ', &word) && !str_eqs(word, "@")) {
@@ -83,8 +83,8 @@ static size_t count_runs_on(const struct json *items, struct str node)
 {
     size_t n = 0;
 
-    JSON_EACH (item, cli_json_list(items, "runs")) {
-        n += str_eq(cli_json_str(item, "node"), node);
+    JSON_EACH (item, json_list(items, "runs")) {
+        n += str_eq(json_slice(item, "node"), node);
     }
     return n;
 }
@@ -94,14 +94,14 @@ static void add_place_cells(struct cli_table *t, const struct json *run, const s
                             const struct json *nodes)
 {
     AUTO_BUF struct buf text = BUF_INIT(CELL_MAX);
-    const struct str own = cli_batch_counts(run) == NULL ? cli_json_str(run, "node") : STR("");
+    const struct str own = cli_batch_counts(run) == NULL ? json_slice(run, "node") : STR("");
     const struct json *main_node = NULL;
     size_t most = 0;
     size_t used = 0;
 
     (void)buf_addstr(&text, own);
-    JSON_EACH (node, cli_json_list(nodes, "nodes")) {
-        const struct str name = cli_json_str(node, "name");
+    JSON_EACH (node, json_list(nodes, "nodes")) {
+        const struct str name = json_slice(node, "name");
         const size_t n = count_runs_on(items, name);
         if (n > most || str_eq(name, own)) {
             main_node = node;
@@ -125,16 +125,16 @@ void cli_view_step_row(struct cli_view *v, struct cli_table *t, const struct jso
     AUTO_BUF struct buf text = BUF_INIT(CELL_MAX);
     const struct json *run = json_get(step, "run");
     const struct str state =
-        json_flag(step, "replaced") ? STR("replaced") : cli_json_str(step, "state");
+        json_flag(step, "replaced") ? STR("replaced") : json_slice(step, "state");
 
-    cli_table_cell(t, CLI_PLAIN, cli_json_str(step, "job"));
+    cli_table_cell(t, CLI_PLAIN, json_slice(step, "job"));
     cli_text_join(&text, json_get(step, "after"), ",");
     add_cell(t, &text);
     cli_table_cell(t, get_current_run(step) != NULL ? cli_state_colour(state) : CLI_DIM, state);
     cli_add_result_cell(v, t, run);
     cli_add_time_cell(v, t, run);
     add_place_cells(t, run, items, nodes);
-    (void)buf_addstr(&text, cli_json_str(run, "id"));
+    (void)buf_addstr(&text, json_slice(run, "id"));
     add_cell(t, &text);
 }
 
@@ -142,12 +142,12 @@ void cli_view_step_row(struct cli_view *v, struct cli_table *t, const struct jso
 
 void cli_pipeline_describe(struct buf *out, const struct json *pipeline)
 {
-    const struct str detail = cli_json_str(pipeline, "detail");
+    const struct str detail = json_slice(pipeline, "detail");
 
     (void)buf_adds(out, "pipeline ");
-    cli_text_safe(out, cli_json_str(pipeline, "id"));
+    cli_text_safe(out, json_slice(pipeline, "id"));
     (void)buf_addc(out, ' ');
-    cli_text_safe(out, cli_json_str(pipeline, "state"));
+    cli_text_safe(out, json_slice(pipeline, "state"));
     if (json_flag(pipeline, "cancel_asked") && !cli_run_ended(pipeline)) {
         (void)buf_adds(out, ", is being cancelled");
     } else if (detail.n != 0) {
@@ -159,7 +159,7 @@ void cli_pipeline_describe(struct buf *out, const struct json *pipeline)
 static void add_command(struct buf *out, const char *words, const struct json *of, const char *does)
 {
     (void)buf_addf(out, "'agent %s ", words);
-    cli_text_safe(out, cli_json_str(of, "id"));
+    cli_text_safe(out, json_slice(of, "id"));
     (void)buf_addf(out, "' %s\n", does);
 }
 
@@ -171,7 +171,7 @@ static void advise_on_input(struct buf *out, const struct json *pipeline, struct
         (void)buf_adds(out, "a step's output is all that it writes to stdout: let that job print "
                             "anything else to stderr\n");
     }
-    JSON_EACH (step, cli_json_list(pipeline, "steps")) {
+    JSON_EACH (step, json_list(pipeline, "steps")) {
         const struct json *run = get_current_run(step);
         if (json_text(run, "id")[0] != '\0' && str_contains(detail, json_text(run, "id"))) {
             add_command(out, "retry --new --current", run,
@@ -186,20 +186,20 @@ void cli_pipeline_advise(struct buf *out, const struct json *pipeline)
 {
     const struct json *failure = cli_pipeline_find_failure(pipeline);
 
-    JSON_EACH (step, cli_json_list(pipeline, "steps")) {
+    JSON_EACH (step, json_list(pipeline, "steps")) {
         const struct json *run = get_current_run(step);
-        const struct str detail = cli_json_str(run != NULL ? run : step, "detail");
-        if (detail.n != 0 && !str_among(cli_json_str(step, "state"), "succeeded cancelled")) {
-            cli_text_safe(out, cli_json_str(step, "job"));
+        const struct str detail = json_slice(run != NULL ? run : step, "detail");
+        if (detail.n != 0 && !str_among(json_slice(step, "state"), "succeeded cancelled")) {
+            cli_text_safe(out, json_slice(step, "job"));
             if (run == NULL) {
                 (void)buf_adds(out, " is ");
-                cli_text_safe(out, cli_json_str(step, "state"));
+                cli_text_safe(out, json_slice(step, "state"));
             }
             (void)buf_adds(out, ": ");
             cli_text_safe(out, detail);
             if (str_eqs(detail, "its trigger was paused")) {
                 (void)buf_adds(out, " ('agent trigger resume ");
-                cli_text_safe(out, cli_json_str(step, "job"));
+                cli_text_safe(out, json_slice(step, "job"));
                 (void)buf_adds(out, "')");
             }
             (void)buf_addc(out, '\n');
@@ -212,10 +212,10 @@ void cli_pipeline_advise(struct buf *out, const struct json *pipeline)
     }
     if (!cli_run_ended(pipeline)) {
         add_command(out, "wait --pipeline", pipeline, "waits for the end");
-    } else if (str_eqs(cli_json_str(failure, "reason"), "input") &&
-               str_contains(cli_json_str(failure, "detail"), "JSON")) {
-        advise_on_input(out, pipeline, cli_json_str(failure, "detail"));
-    } else if (!str_eqs(cli_json_str(pipeline, "state"), "succeeded")) {
+    } else if (str_eqs(json_slice(failure, "reason"), "input") &&
+               str_contains(json_slice(failure, "detail"), "JSON")) {
+        advise_on_input(out, pipeline, json_slice(failure, "detail"));
+    } else if (!str_eqs(json_slice(pipeline, "state"), "succeeded")) {
         add_command(out, "retry --pipeline", pipeline, "runs what did not succeed");
     }
 }
@@ -227,14 +227,14 @@ static double add_active_step(struct buf *out, const struct json *run)
     const double all = cli_json_num(json_get(run, "batch"), "count");
 
     (void)buf_adds(out, out->len != 0 ? ", " : ": ");
-    cli_text_safe(out, cli_json_str(run, "job"));
+    cli_text_safe(out, json_slice(run, "job"));
     if (all > 0) {
         (void)buf_addf(out, " %.0f of %.0f", done, all);
         return done / all;
     }
-    const bool is_running = str_eqs(cli_json_str(run, "state"), "running");
+    const bool is_running = str_eqs(json_slice(run, "state"), "running");
     (void)buf_adds(out, is_running ? " on " : " ");
-    cli_text_safe(out, cli_json_str(run, is_running ? "node" : "state"));
+    cli_text_safe(out, json_slice(run, is_running ? "node" : "state"));
     return cli_json_num(json_get(run, "progress"), "percent") / 100;
 }
 
@@ -245,9 +245,9 @@ unsigned cli_pipeline_add_progress(struct buf *out, const struct json *pipeline,
     unsigned all = 0;
     double parts = 0;
 
-    JSON_EACH (step, cli_json_list(pipeline, "steps")) {
+    JSON_EACH (step, json_list(pipeline, "steps")) {
         const struct json *run = get_current_run(step);
-        all += run != NULL || str_eqs(cli_json_str(step, "state"), "awaited");
+        all += run != NULL || str_eqs(json_slice(step, "state"), "awaited");
         if (cli_run_ended(run)) {
             ended++;
         } else if (run != NULL) {

@@ -7,7 +7,7 @@ static void print_remarks(struct cli_view *v, const struct json *root)
         const uint64_t runs = json_count(u, "runs");
         (void)buf_addf(v->out, "%llu waiting %s of ", (unsigned long long)runs,
                        runs == 1 ? "run" : "runs");
-        cli_text_safe(v->out, cli_json_null(u, "job") ? STR("one-offs") : cli_json_str(u, "job"));
+        cli_text_safe(v->out, cli_json_null(u, "job") ? STR("one-offs") : json_slice(u, "job"));
         (void)buf_addf(v->out, " %s no node and no pool, so no machine is wanted for %s\n",
                        runs == 1 ? "fits" : "fit", runs == 1 ? "it" : "them");
     }
@@ -31,16 +31,16 @@ void cli_view_pools(struct cli_view *v, const struct json *root)
     cli_table_init(&t, heads);
     for (const struct json *p = json_first(root, "pools"); p != NULL; p = p->next) {
         if (v->format != CLI_FORMAT_TABLE) {
-            cli_text_safe(v->out, cli_json_str(p, "name"));
+            cli_text_safe(v->out, json_slice(p, "name"));
             (void)buf_addc(v->out, '\n');
             continue;
         }
-        cli_table_cell(&t, CLI_BOLD, cli_json_str(p, "name"));
+        cli_table_cell(&t, CLI_BOLD, json_slice(p, "name"));
         for (size_t i = 0; keys[i] != NULL; i++) {
             cli_table_cellf(&t, CLI_PLAIN, "%llu", (unsigned long long)json_count(p, keys[i]));
         }
-        cli_table_cell(&t, str_eqs(cli_json_str(p, "reason"), "late") ? CLI_YELLOW : CLI_PLAIN,
-                       cli_json_str(p, "why"));
+        cli_table_cell(&t, str_eqs(json_slice(p, "reason"), "late") ? CLI_YELLOW : CLI_PLAIN,
+                       json_slice(p, "why"));
     }
     if (v->format == CLI_FORMAT_TABLE && json_first(root, "pools") == NULL) {
         (void)buf_adds(v->out, "no pools: give nodes the label pool=NAME, or run "

@@ -46,13 +46,13 @@ void cli_view_profiles(struct cli_view *v, const struct json *root)
         return;
     }
     cli_table_init(&t, heads);
-    JSON_EACH (p, cli_json_list(root, "profiles")) {
+    JSON_EACH (p, json_list(root, "profiles")) {
         if (v->format != CLI_FORMAT_TABLE) {
-            cli_text_safe(v->out, cli_json_str(p, "job"));
+            cli_text_safe(v->out, json_slice(p, "job"));
             (void)buf_addc(v->out, '\n');
             continue;
         }
-        cli_table_cell(&t, CLI_BOLD, cli_json_str(p, "job"));
+        cli_table_cell(&t, CLI_BOLD, json_slice(p, "job"));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(p, "revision"));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(p, "runs"));
         seconds_cell(&t, p, "cpu_seconds");
@@ -73,8 +73,8 @@ static void add_node_names(struct buf *out, const struct json *class_, bool only
 {
     size_t more = 0;
 
-    JSON_EACH (node, cli_json_list(class_, "nodes")) {
-        const struct str name = cli_json_str(node, "node");
+    JSON_EACH (node, json_list(class_, "nodes")) {
+        const struct str name = json_slice(node, "node");
         if (only_failed && !cli_json_null(node, "failures") &&
             cli_json_num(node, "failures") <= 0) {
             continue;
@@ -93,7 +93,7 @@ static void add_node_names(struct buf *out, const struct json *class_, bool only
 /* Prints the node classes on which the job has failed. */
 static void failures(struct cli_view *v, const struct json *root)
 {
-    JSON_EACH (c, cli_json_list(root, "classes")) {
+    JSON_EACH (c, json_list(root, "classes")) {
         const double illegal = cli_json_num(c, "illegal_instructions");
         const double failed = cli_json_num(c, "failures");
         if (illegal == 0 && failed < 0.5) {
@@ -120,11 +120,11 @@ static void slower_image(struct cli_view *v, const struct json *slower)
         return;
     }
     (void)buf_adds(v->out, "slower  image ");
-    cli_text_safe(v->out, cli_json_str(slower, "image"));
+    cli_text_safe(v->out, json_slice(slower, "image"));
     (void)buf_addf(v->out, " takes %.2f times as long (%.2f to %.2f)\n        as image ",
                    cli_json_num(ratio, "value"), cli_json_num(ratio, "low"),
                    cli_json_num(ratio, "high"));
-    cli_text_safe(v->out, cli_json_str(slower, "previous_image"));
+    cli_text_safe(v->out, json_slice(slower, "previous_image"));
     (void)buf_addf(v->out, " at equal size, by %.0f and %.0f runs\n", cli_json_num(slower, "runs"),
                    cli_json_num(slower, "previous_runs"));
 }
@@ -177,11 +177,11 @@ static void print_title(struct cli_view *v, const struct json *root)
     double runs = 0;
     double earlier = 0;
 
-    JSON_EACH (c, cli_json_list(root, "classes")) {
+    JSON_EACH (c, json_list(root, "classes")) {
         runs += cli_json_num(c, "revision_runs");
         earlier += cli_json_num(c, "earlier_runs");
     }
-    cli_text_safe(&b, cli_json_str(root, "job"));
+    cli_text_safe(&b, json_slice(root, "job"));
     (void)buf_addf(&b, ", revision %.0f: %.0f run%s", cli_json_num(root, "revision"), runs,
                    runs == 1 ? "" : "s");
     if (earlier > 0) {
@@ -212,7 +212,7 @@ static void add_class_row(struct cli_table *t, const struct json *class_, struct
     } else {
         cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(class_, "revision_runs"));
     }
-    cli_table_cell(t, CLI_DIM, cli_json_str(class_, "brand"));
+    cli_table_cell(t, CLI_DIM, json_slice(class_, "brand"));
 }
 
 /* Prints a row for each node class, the fastest first. */
@@ -268,7 +268,7 @@ static void limits(struct cli_view *v, const struct json *root)
     (void)buf_addf(v->out, "\n        %.0f out-of-memory kills\n", cli_json_num(m, "oom_kills"));
     add_bytes(v->out, "limit   ", l, "memory_bytes");
     (void)buf_adds(v->out, " (");
-    cli_text_safe(v->out, cli_json_str(l, "basis"));
+    cli_text_safe(v->out, json_slice(l, "basis"));
     (void)buf_addf(v->out, ", margin %.0f %%)", cli_json_num(l, "memory_margin") * 100);
     if (asked > 0) {
         add_bytes(v->out, "; learned ", l, "memory_learned_bytes");
@@ -276,8 +276,7 @@ static void limits(struct cli_view *v, const struct json *root)
     } else {
         add_bytes(v->out, "; reserves ", l, "memory_reserved_bytes");
     }
-    bool by_size = false;
-    if (json_bool(json_get(l, "memory_follows_size"), &by_size) && by_size) {
+    if (json_flag(l, "memory_follows_size")) {
         add_bytes(v->out, " at a size of ", root, "usual_size_bytes");
     }
     if (!cli_json_null(l, "disk_learned_bytes")) {
@@ -300,7 +299,7 @@ static void limits(struct cli_view *v, const struct json *root)
         add_bytes(v->out, ", most ", cache, "max_bytes");
         add_bytes(v->out, ", memory traffic ", cache, "bandwidth_bytes");
         (void)buf_adds(v->out, "\n        class ");
-        cli_text_safe(v->out, cli_json_str(cache, "class"));
+        cli_text_safe(v->out, json_slice(cache, "class"));
         add_bytes(v->out, ", ", cache, "bandwidth_per_cpu_second");
         (void)buf_addf(v->out, " per processor second, %.0f runs\n", cli_json_num(cache, "runs"));
     }
@@ -313,13 +312,13 @@ static void keys(struct cli_view *v, const struct json *root)
     static const char *const heads[] = { "KEY", ">RUNS", ">MEAN CPU", ">MEMORY", ">LIMIT", NULL };
     struct cli_table t;
 
-    if (cli_json_list(root, "keys")->count == 0) {
+    if (json_list(root, "keys")->count == 0) {
         return;
     }
     (void)buf_addc(v->out, '\n');
     cli_table_init(&t, heads);
-    JSON_EACH (k, cli_json_list(root, "keys")) {
-        cli_table_cell(&t, CLI_BOLD, cli_json_str(k, "key"));
+    JSON_EACH (k, json_list(root, "keys")) {
+        cli_table_cell(&t, CLI_BOLD, json_slice(k, "key"));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(k, "runs"));
         seconds_cell(&t, k, "cpu_seconds");
         bytes_cell(&t, k, "memory_p99_bytes");
@@ -335,7 +334,7 @@ void cli_view_profile(struct cli_view *v, const struct json *root)
         return;
     }
     print_title(v, root);
-    print_classes(v, cli_json_list(root, "classes"));
+    print_classes(v, json_list(root, "classes"));
     limits(v, root);
     failures(v, root);
     slower_image(v, json_get(root, "slower_image"));

@@ -40,11 +40,11 @@ void cli_view_quotas(struct cli_view *v, const struct json *root)
     cli_table_init(&t, heads);
     for (const struct json *q = json_first(root, "quotas"); q != NULL; q = q->next) {
         if (v->format != CLI_FORMAT_TABLE) {
-            cli_text_safe(v->out, cli_json_str(q, "prefix"));
+            cli_text_safe(v->out, json_slice(q, "prefix"));
             (void)buf_addc(v->out, '\n');
             continue;
         }
-        cli_table_cell(&t, CLI_BOLD, cli_json_str(q, "prefix"));
+        cli_table_cell(&t, CLI_BOLD, json_slice(q, "prefix"));
         for (size_t i = 0; i < ARRAY_LEN(keys); i++) {
             limit_cell(&t, q, keys[i]);
         }

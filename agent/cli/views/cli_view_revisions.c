@@ -5,7 +5,7 @@ static void add_row(const struct cli_view *v, struct cli_table *t, const struct 
 {
     AUTO_BUF struct buf age = BUF_INIT(64);
     AUTO_BUF struct buf fields = BUF_INIT(4096);
-    const struct str author = cli_json_str(job, "applied_by");
+    const struct str author = json_slice(job, "applied_by");
 
     cli_text_age(&age, v->now_us, cli_json_time(job, "updated_at"));
     if (job->next != NULL) {
@@ -14,7 +14,7 @@ static void add_row(const struct cli_view *v, struct cli_table *t, const struct 
     cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(job, "revision"));
     cli_table_cell(t, CLI_PLAIN, buf_str(&age));
     cli_table_cell(t, CLI_PLAIN, author.n != 0 ? author : STR("-"));
-    cli_table_cell(t, CLI_PLAIN, cli_json_str(job, "image"));
+    cli_table_cell(t, CLI_PLAIN, json_slice(job, "image"));
     cli_table_cell(t, CLI_PLAIN, fields.len != 0 ? buf_str(&fields) : STR("-"));
 }
 
@@ -83,15 +83,15 @@ void cli_view_rollback(struct cli_view *v, const struct json *before, const stru
         return;
     }
     (void)buf_adds(v->out, "job/");
-    cli_text_safe(v->out, cli_json_str(job, "name"));
+    cli_text_safe(v->out, json_slice(job, "name"));
     if (v->format != CLI_FORMAT_TABLE) {
         (void)buf_addc(v->out, '\n');
     } else if (json_flag(answer, "changed")) {
         (void)buf_addf(v->out, " rolled back to revision %.0f (as revision %.0f)\n", restored,
                        cli_json_num(job, "revision"));
         cli_documents_diff(v, before, job);
-        if (str_contains(cli_json_str(job, "image"), "@") &&
-            !str_contains(cli_json_str(before, "image"), "@")) {
+        if (str_contains(json_slice(job, "image"), "@") &&
+            !str_contains(json_slice(before, "image"), "@")) {
             (void)buf_adds(v->out,
                            "The job keeps this image until its next apply, also after a push.\n");
         }

@@ -43,7 +43,7 @@ void cli_view_top_row(struct cli_table *t, const struct json *run, const struct 
     const struct json *list = json_get(samples, "samples");
     const struct json *last = NULL;
     const struct json *before = NULL;
-    struct str job = cli_json_str(run, "job");
+    struct str job = json_slice(run, "job");
 
     if (list != NULL && list->type == JSON_ARRAY) {
         JSON_EACH (s, list) {
@@ -51,9 +51,9 @@ void cli_view_top_row(struct cli_table *t, const struct json *run, const struct 
             last = s;
         }
     }
-    cli_table_cell(t, CLI_BOLD, cli_json_str(run, "id"));
-    cli_table_cell(t, CLI_PLAIN, job.n > 0 ? job : cli_json_str(run, "image"));
-    cli_table_cell(t, CLI_PLAIN, cli_json_str(run, "node"));
+    cli_table_cell(t, CLI_BOLD, json_slice(run, "id"));
+    cli_table_cell(t, CLI_PLAIN, job.n > 0 ? job : json_slice(run, "image"));
+    cli_table_cell(t, CLI_PLAIN, json_slice(run, "node"));
     if (last == NULL || cli_json_null(last, "cpu_seconds")) {
         cli_table_cell(t, CLI_PLAIN, STR("-"));
     } else {

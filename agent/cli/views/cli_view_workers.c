@@ -11,7 +11,7 @@ static enum cli_colour state_colour(struct str state)
 
 void cli_worker_state(struct buf *out, const struct json *worker)
 {
-    (void)buf_addstr(out, cli_json_str(worker, "state"));
+    (void)buf_addstr(out, json_slice(worker, "state"));
     if (!cli_json_null(worker, "reason")) {
         (void)buf_addf(out, " (%s)", json_text(worker, "reason"));
     }
@@ -22,15 +22,14 @@ void cli_worker_of_run(struct buf *out, const struct json *run)
     static const char *const ends[] = { "th", "st", "nd", "rd" };
     const struct json *worker = json_get(run, "worker");
     int64_t n = 0;
-    bool shared = false;
 
-    (void)buf_addstr(out, cli_json_str(worker, "id"));
+    (void)buf_addstr(out, json_slice(worker, "id"));
     if (json_int(json_get(worker, "run"), &n) && n > 0) {
         (void)buf_adds(out, ", its ");
         cli_data_count(out, (double)n);
         (void)buf_addf(out, "%s run", ends[n % 10 > 3 || n % 100 / 10 == 1 ? 0 : n % 10]);
     }
-    if (json_bool(json_get(worker, "shared"), &shared) && shared) {
+    if (json_flag(worker, "shared")) {
         (void)buf_adds(out, "; it shared the worker, and what was measured, with other runs");
     }
 }
@@ -46,11 +45,11 @@ static void worker_cells(const struct cli_view *v, struct cli_table *t, const st
 {
     AUTO_BUF struct buf b = BUF_INIT(256);
 
-    cli_table_cell(t, CLI_PLAIN, cli_json_str(w, "id"));
-    cli_table_cell(t, CLI_PLAIN, cli_json_str(w, "job"));
+    cli_table_cell(t, CLI_PLAIN, json_slice(w, "id"));
+    cli_table_cell(t, CLI_PLAIN, json_slice(w, "job"));
     cli_worker_state(&b, w);
-    cell_take(t, state_colour(cli_json_str(w, "state")), &b);
-    cli_table_cell(t, CLI_PLAIN, cli_json_str(w, "node"));
+    cell_take(t, state_colour(json_slice(w, "state")), &b);
+    cli_table_cell(t, CLI_PLAIN, json_slice(w, "node"));
     cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(w, "runs"));
     if (!cli_json_null(w, "init_seconds")) {
         cli_text_seconds(&b, cli_json_num(w, "init_seconds"));

@@ -7,34 +7,16 @@
 #include <string.h>
 
 #include "common/base64.h"
+#include "common/form.h"
 #include "common/insist.h"
 #include "common/json.h"
 #include "common/mem.h"
 
 /* ---- URLs ---- */
 
-static bool plain_text(struct str s)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        unsigned char c = (unsigned char)s.p[i];
-        if (c <= ' ' || c >= 0x7f) {
-            return false;
-        }
-    }
-    return true;
-}
-
 static bool host_ok(struct str s, bool v6)
 {
-    for (size_t i = 0; i < s.n; i++) {
-        char c = s.p[i];
-        bool hex = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F');
-        bool name = hex || (c >= 'g' && c <= 'z') || (c >= 'G' && c <= 'Z') || c == '-' || c == '_';
-        if (c != '.' && !(v6 ? hex || c == ':' : name)) {
-            return false;
-        }
-    }
-    return s.n > 0;
+    return s.n > 0 && (v6 ? str_has_only(s, STR_HEX_DIGITS ":.") : str_is_alnum_or(s, ".-_"));
 }
 
 /* Parses host, host:port, [v6] or [v6]:port. */
@@ -85,7 +67,7 @@ int image_url_parse(struct str s, struct image_url *ret, struct err *e)
     struct str path = str_slice(rest, n, rest.n);
     bool slash = path.n > 0 && path.p[0] == '/';
     url.path[0] = '/';
-    if (!plain_text(rest) || str_find(rest, '#') >= 0 ||
+    if (!str_is_graphic(rest) || str_find(rest, '#') >= 0 ||
         take_authority(str_slice(rest, 0, n), &url) < 0 ||
         str_copy(url.path + (slash ? 0 : 1), sizeof(url.path) - (slash ? 0 : 1), path) < 0) {
         return err_say(e, -EINVAL, "'%.*s' is not a valid URL", STR_ARG(str_slice(s, 0, 80)));
@@ -151,7 +133,7 @@ int image_url_follow(const struct image_url *base, struct str location, struct i
         (void)buf_add(&text, base->path, n);
     }
     (void)buf_addstr(&text, to);
-    if (to.n == 0 || !plain_text(to) || buf_error(&text) < 0 ||
+    if (to.n == 0 || !str_is_graphic(to) || buf_error(&text) < 0 ||
         str_copy(url.path, sizeof(url.path), buf_str(&text)) < 0) {
         return err_say(e, -EINVAL, "the redirect's Location header is not a usable URL");
     }
@@ -165,20 +147,6 @@ bool image_url_same(const struct image_url *a, const struct image_url *b)
     bool upgraded = !a->https && a->port == 80 && b->https && b->port == 443;
     return str_ieqs(str_of(a->host), b->host) &&
            (upgraded || (a->port == b->port && a->https == b->https));
-}
-
-void image_url_escape(struct buf *out, struct str s)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        unsigned char c = (unsigned char)s.p[i];
-        bool plain = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-                     c == '-' || c == '.' || c == '_' || c == '~';
-        if (plain) {
-            buf_addc(out, (char)c);
-        } else {
-            buf_addf(out, "%%%02X", c);
-        }
-    }
 }
 
 /* ---- challenges and tokens ---- */
@@ -277,7 +245,7 @@ void image_challenge_parse(struct str value, struct image_challenge *ret)
 static void add_parameter(struct buf *out, const char *name, struct str value)
 {
     buf_addf(out, "%s=", name);
-    image_url_escape(out, value);
+    form_encode(out, value);
 }
 
 /* Appends the scope parameter: the challenge's own scope, or else permission to pull the
@@ -344,7 +312,7 @@ int image_token_parse(struct str text, char dst[IMAGE_SECRET_MAX], struct err *e
     if (token.n == 0) {
         return err_say(e, -EINVAL, "the registry's answer holds no token");
     }
-    if (!plain_text(token) || str_copy(dst, IMAGE_SECRET_MAX, token) < 0) {
+    if (!str_is_graphic(token) || str_copy(dst, IMAGE_SECRET_MAX, token) < 0) {
         return err_say(e, -EINVAL, "the registry's token cannot be used");
     }
     return 0;

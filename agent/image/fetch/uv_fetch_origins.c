@@ -7,18 +7,6 @@
 #include "common/loop/tls.h"
 #include "common/mem.h"
 
-/* Returns true if s has no control characters, and so is safe in an HTTP header. */
-static bool plain(const char *s)
-{
-    for (; *s != '\0'; s++) {
-        unsigned char c = (unsigned char)*s;
-        if (c < ' ' || c == 0x7f) {
-            return false;
-        }
-    }
-    return true;
-}
-
 static char *copy(const char *s)
 {
     return s != NULL ? mem_strdup(s) : NULL;
@@ -29,8 +17,10 @@ static int copy_headers(const struct image_source *s, struct image_origin *o)
     if (s->headers_len > IMAGE_SOURCE_HEADERS_MAX) {
         return -EINVAL;
     }
+    /* Control characters are not safe in an HTTP header. */
     for (size_t i = 0; i < s->headers_len; i++) {
-        if (!plain(s->headers[i].name) || !plain(s->headers[i].value)) {
+        if (str_has_control(str_of(s->headers[i].name)) ||
+            str_has_control(str_of(s->headers[i].value))) {
             return -EINVAL;
         }
         o->headers_len = i + 1;

@@ -17,18 +17,6 @@ static int finish(struct image_document *d, struct err *e)
     return rc == 0 ? 0 : err_set(e, rc, "cannot write the new image's config, manifest or index");
 }
 
-/* Copies the members of an object, except those with these names. */
-static void copy_except(struct json_w *w, const struct json *o, const char *names)
-{
-    for (const struct json *v = o != NULL && o->type == JSON_OBJECT ? o->child : NULL; v != NULL;
-         v = v->next) {
-        if (!str_among(v->key, names)) {
-            json_w_keystr(w, v->key);
-            json_w_value(w, v);
-        }
-    }
-}
-
 /* ---- the configuration ---- */
 
 static void write_env(struct json_w *w, const struct json *config, const char *env)
@@ -65,10 +53,10 @@ static void write_config(const struct image_extend_args *a, struct buf *out)
     struct json_w w;
 
     json_w_begin(&w, out);
-    copy_except(&w, a->base_config, "config rootfs history");
+    json_w_members(&w, a->base_config, "config rootfs history");
     json_kv_obj(&w, "config");
-    copy_except(&w, config,
-                a->command != NULL ? "Env WorkingDir Entrypoint Cmd" : "Env WorkingDir");
+    json_w_members(&w, config,
+                   a->command != NULL ? "Env WorkingDir Entrypoint Cmd" : "Env WorkingDir");
     write_env(&w, config, a->env);
     json_kv_str(&w, "WorkingDir", a->workdir);
     if (a->command != NULL) {
@@ -117,7 +105,7 @@ static void write_base_layer(struct json_w *w, const struct json *layer)
     }
     json_w_obj(w);
     json_kv_cstr(w, "mediaType", IMAGE_TYPE_OCI_LAYER "+gzip");
-    copy_except(w, layer, "mediaType");
+    json_w_members(w, layer, "mediaType");
     json_w_end(w);
 }
 

@@ -155,9 +155,7 @@ static int take_annotations(const struct json *root, struct image_manifest *m, s
         }
     }
     AUTO_BUF struct buf text = BUF_INIT(2 * IMAGE_MANIFEST_MAX);
-    struct json_w w;
-    json_w_init(&w, &text, false);
-    json_w_value(&w, v);
+    json_format(&text, v);
     if (buf_error(&text) < 0) {
         return err_say(e, -E2BIG, "the annotations are too large");
     }

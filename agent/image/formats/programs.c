@@ -415,13 +415,6 @@ void image_programs_find(const struct str *indexes, size_t n, const struct image
     *ret = facts;
 }
 
-static struct str last_part(struct str path)
-{
-    ptrdiff_t slash = str_rfind(path, '/');
-
-    return str_slice(path, slash < 0 ? 0 : (size_t)slash + 1, path.n);
-}
-
 uint8_t image_programs_isa(const struct image_programs *p, struct str program)
 {
     uint8_t isa = 0;
@@ -430,7 +423,7 @@ uint8_t image_programs_isa(const struct image_programs *p, struct str program)
         return p->known ? p->isa : 0;
     }
     for (size_t i = 0; i < p->programs_len; i++) {
-        if (str_eq(last_part(str_of(p->programs[i].path)), last_part(program)) &&
+        if (str_eq(str_base_name(str_of(p->programs[i].path)), str_base_name(program)) &&
             (isa == 0 || p->programs[i].isa < isa)) {
             /* Of several programs with this name, take the lowest x86-64 level, so that no node is
              * wrongly excluded. */

@@ -58,13 +58,7 @@ bool image_tag_ok(struct str s)
     if (s.n == 0 || s.n > IMAGE_TAG_MAX || s.p[0] == '.' || s.p[0] == '-') {
         return false;
     }
-    for (size_t i = 0; i < s.n; i++) {
-        char c = s.p[i];
-        if (!lower_or_digit(c) && !(c >= 'A' && c <= 'Z') && c != '_' && c != '.' && c != '-') {
-            return false;
-        }
-    }
-    return true;
+    return str_is_alnum_or(s, "_.-");
 }
 
 struct str image_ref_host(struct str s)

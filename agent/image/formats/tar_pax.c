@@ -58,10 +58,8 @@ static int parse_time(struct str s, int64_t *ret_s, uint32_t *ret_ns)
         return -EINVAL;
     }
     uint32_t ns = 0;
-    for (size_t i = 0; i < fraction.n; i++) {
-        if (fraction.p[i] < '0' || fraction.p[i] > '9') {
-            return -EINVAL;
-        }
+    if (!str_has_only(fraction, STR_DIGITS)) {
+        return -EINVAL;
     }
     for (size_t i = 0; i < 9; i++) {
         ns = ns * 10 + (i < fraction.n ? (uint32_t)(fraction.p[i] - '0') : 0);
@@ -75,25 +73,15 @@ static int parse_time(struct str s, int64_t *ret_s, uint32_t *ret_ns)
     return 0;
 }
 
-static int unhex_digit(char c)
-{
-    if (c >= '0' && c <= '9') {
-        return c - '0';
-    }
-    if (c >= 'a' && c <= 'f') {
-        return c - 'a' + 10;
-    }
-    return c >= 'A' && c <= 'F' ? c - 'A' + 10 : -1;
-}
-
 /* Decodes %XX escapes, as in the name of a LIBARCHIVE.xattr. record (its value is unpadded base
  * 64). Decoding shrinks the text, so it is done in place. */
 static int decode_url(char *p, size_t n, struct str *ret)
 {
     size_t out = 0;
     for (size_t i = 0; i < n; i++) {
-        if (p[i] == '%' && n - i > 2 && unhex_digit(p[i + 1]) >= 0 && unhex_digit(p[i + 2]) >= 0) {
-            p[out++] = (char)(unhex_digit(p[i + 1]) * 16 + unhex_digit(p[i + 2]));
+        if (p[i] == '%' && n - i > 2 && str_hex_digit(p[i + 1]) >= 0 &&
+            str_hex_digit(p[i + 2]) >= 0) {
+            p[out++] = (char)(str_hex_digit(p[i + 1]) * 16 + str_hex_digit(p[i + 2]));
             i += 2;
         } else {
             p[out++] = p[i];

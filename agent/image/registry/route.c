@@ -10,11 +10,6 @@
 
 enum { ROUTE_MAX = 1024 };
 
-static bool ieq(char a, char lower)
-{
-    return a == lower || (a >= 'A' && a <= 'Z' && a + 32 == lower);
-}
-
 /* Returns true for a percent-encoded slash, backslash or dot, which no legitimate path contains. */
 static bool has_tricks(struct str path)
 {
@@ -24,7 +19,8 @@ static bool has_tricks(struct str path)
         }
         char a = path.p[i + 1];
         char b = path.p[i + 2];
-        if ((a == '2' && (ieq(b, 'f') || ieq(b, 'e'))) || (a == '5' && ieq(b, 'c'))) {
+        if ((a == '2' && (str_lower_char(b) == 'f' || str_lower_char(b) == 'e')) ||
+            (a == '5' && str_lower_char(b) == 'c')) {
             return true;
         }
     }

@@ -13,6 +13,7 @@
 #include "agent/image/origin.h"
 #include "agent/image/registry/registry_internal.h"
 #include "agent/image/store/uv_blob_file.h"
+#include "common/form.h"
 #include "common/insist.h"
 #include "common/json.h"
 #include "common/mem.h"
@@ -32,8 +33,7 @@ void image_registry_error(struct http_req *req, int status, const char *code, co
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
     struct json_w w;
-    json_w_init(&w, &body, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &body);
     json_kv_arr(&w, "errors");
     json_w_obj(&w);
     json_kv_cstr(&w, "code", code);
@@ -681,8 +681,7 @@ static void names_run(struct image_reg_job *job)
 {
     bool tags = job->route.kind == IMAGE_ROUTE_TAGS;
     struct json_w w;
-    json_w_init(&w, &job->body, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &job->body);
     if (tags) {
         json_kv_cstr(&w, "name", job->route.ref.repository);
     }
@@ -734,8 +733,7 @@ static void list_names(struct image_registry *r, struct http_req *req,
 static void referrers_run(struct image_reg_job *job)
 {
     struct json_w w;
-    json_w_init(&w, &job->body, false);
-    json_w_obj(&w);
+    json_w_begin(&w, &job->body);
     json_kv_int(&w, "schemaVersion", 2);
     json_kv_cstr(&w, "mediaType", IMAGE_TYPE_OCI_INDEX);
     json_kv_arr(&w, "manifests");
@@ -757,7 +755,7 @@ static void referrers_answer(struct image_reg_op *op)
     }
     if (op->job->next[0] != '\0') {
         AUTO_BUF struct buf type = BUF_INIT(3 * IMAGE_MEDIA_TYPE_MAX);
-        image_url_escape(&type, str_of(op->job->type));
+        form_encode(&type, str_of(op->job->type));
         http_res_headerf(op->req, "Link", "</v2/%s/referrers/%s?last=%s%s%s>; rel=\"next\"",
                          op->job->route.ref.repository,
                          digest_format(&op->job->route.ref.digest, text), op->job->next,

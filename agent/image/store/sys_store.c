@@ -93,11 +93,7 @@ int image_store_init(struct image_store *s, const struct image_store_options *op
 
 void image_store_release(struct image_store *s)
 {
-    struct image_pin *pin;
-    for (size_t i = 0; (pin = map_next(&s->pins, &i)) != NULL;) {
-        mem_free(pin);
-    }
-    map_release(&s->pins);
+    map_release_with_values(&s->pins);
     s->protected = mem_free(s->protected);
     image_db_close(&s->db);
     s->uploads = fd_close(s->uploads);

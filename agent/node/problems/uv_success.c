@@ -238,12 +238,7 @@ static int start(struct node *n, struct err *e)
 
 static void release(struct node *n)
 {
-    struct success *s;
-
-    for (size_t at = 0; (s = map_next(&n->successes->by_job, &at)) != NULL;) {
-        mem_free(s);
-    }
-    map_release(&n->successes->by_job);
+    map_release_with_values(&n->successes->by_job);
     n->successes = mem_free(n->successes);
 }
 

@@ -107,12 +107,7 @@ static int start_token_uses(struct node *n, struct err *e)
 
 static void release_token_uses(struct node *n)
 {
-    struct use *u;
-
-    for (size_t pos = 0; (u = map_next(&n->token_uses->by_name, &pos)) != NULL;) {
-        mem_free(u);
-    }
-    map_release(&n->token_uses->by_name);
+    map_release_with_values(&n->token_uses->by_name);
     n->token_uses = mem_free(n->token_uses);
 }
 
