@@ -35,8 +35,7 @@ static void say(struct cli_view *v, char sign, struct str path, struct str value
     if (value.n != 0) {
         (void)buf_addf(v->out, "  %s%c ",
                        cli_colour_on(sign == '-' ? CLI_RED : CLI_GREEN, v->colour), sign);
-        cli_text_safe(v->out, path);
-        (void)buf_adds(v->out, ": ");
+        cli_text_safef(v->out, "%.*s: ", STR_ARG(path));
         cli_text_safe(v->out, value);
         (void)buf_addf(v->out, "%s\n", cli_colour_off(v->colour));
     }

@@ -237,6 +237,11 @@ const char *cli_payload_type(struct str body);
 /* Appends s, made safe for a terminal: control characters (newline and tab too), C1, DEL,
  * bidirectional overrides and invalid UTF-8 are escaped as \x1b, \u202e and so on. */
 void cli_text_safe(struct buf *out, struct str s);
+/* The same for a formatted text. cli_text_line() adds a newline, which the format cannot have. */
+void cli_text_safef(struct buf *out, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
+void cli_text_line(struct buf *out, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
+void cli_text_vsafef(struct buf *out, const char *fmt, va_list ap)
+    __attribute__((format(printf, 2, 0)));
 /* Makes a stream safe for a terminal, chunk by chunk, but lets colours and line breaks pass.
  * Initialise the struct to zero. */
 struct cli_terminal_text {
@@ -258,11 +263,21 @@ void cli_text_shell(struct buf *out, struct str word);
 /* Returns the columns that s takes on a terminal, counted as code points. s must already be escaped
  * by cli_text_safe(). */
 size_t cli_text_width(struct str s);
-/* Appends the time since then_us as "4s", "3m", "5h", "2d", "6w" or "3y"; "-" if then_us is 0. */
-void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us);
-/* Appends a duration in readable form: "850 ms", "12.4 s", "3m 20s". */
-void cli_text_seconds(struct buf *out, double seconds);
-void cli_text_bytes(struct buf *out, double bytes);
+/* These format a figure for people, with dst as room. A macro's text lasts until the end of the
+ * enclosing block. A negative duration or size, or a then_us of 0, gives "-". */
+enum { CLI_FIGURE_CAP = 32 };
+const char *cli_text_age(int64_t now_us, int64_t then_us,
+                         char dst[CLI_FIGURE_CAP]);                     /* "4s", "6w" */
+const char *cli_text_seconds(double seconds, char dst[CLI_FIGURE_CAP]); /* "850 ms", "3m 20s" */
+const char *cli_text_bytes(double bytes, char dst[CLI_FIGURE_CAP]);     /* "1.5 KiB" */
+const char *cli_text_count(double n, char dst[CLI_FIGURE_CAP]);         /* "41,200" */
+#define CLI_AGE(now_us, then_us) cli_text_age(now_us, then_us, (char[CLI_FIGURE_CAP]){})
+#define CLI_SECONDS(seconds) cli_text_seconds(seconds, (char[CLI_FIGURE_CAP]){})
+#define CLI_BYTES(bytes) cli_text_bytes(bytes, (char[CLI_FIGURE_CAP]){})
+#define CLI_COUNT(n) cli_text_count(n, (char[CLI_FIGURE_CAP]){})
+/* The same for a member of a JSON object. */
+#define CLI_SECONDS_AT(o, key) CLI_SECONDS(cli_json_num(o, key))
+#define CLI_BYTES_AT(o, key) CLI_BYTES(cli_json_num(o, key))
 /* Appends text, word-wrapped to the width and with each line indented. '\n' begins a new line. */
 void cli_text_wrap(struct buf *out, const char *text, unsigned indent, unsigned width);
 /* Appends text that is already escaped, and a newline. Wraps at the width, unless that is 0. */
@@ -289,10 +304,12 @@ void cli_table_release(struct cli_table *t);
 void cli_table_cell(struct cli_table *t, enum cli_colour colour, struct str text);
 void cli_table_cellf(struct cli_table *t, enum cli_colour colour, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
+void cli_table_text(struct cli_table *t, struct str text); /* a plain cell; "-" if it is empty */
 /* Appends the table to v->out, with columns as wide as needed and two spaces between them. Returns
  * 0, or the error that a buffer recorded while the table was built or written. */
 struct cli_view;
 int cli_table_render(const struct cli_table *t, const struct cli_view *v);
+void cli_table_finish(struct cli_table *t, const struct cli_view *v); /* renders and releases */
 /* Iterates over a JSON array in the order of the elements' "name". Returns the element after `last`
  * (the first if last is NULL), or NULL at the end. */
 const struct json *cli_next_by_name(const struct json *array, const struct json *last);
@@ -324,9 +341,10 @@ struct cli_view {
  * that it must be converted. Returns 0 or -EINVAL. */
 int cli_format_parse(const char *text, enum cli_format *ret, bool *ret_yaml, struct err *e);
 /* Read a member of a JSON object, with a default if it is missing. */
-double cli_json_num(const struct json *o, const char *key);   /* default: 0 */
-int64_t cli_json_time(const struct json *o, const char *key); /* microseconds; default: 0 */
-bool cli_json_null(const struct json *o, const char *key);    /* absent or null */
+double cli_json_num(const struct json *o, const char *key);     /* default: 0 */
+double cli_json_measure(const struct json *o, const char *key); /* default: -1, shown as "-" */
+int64_t cli_json_time(const struct json *o, const char *key);   /* microseconds; default: 0 */
+bool cli_json_null(const struct json *o, const char *key);      /* absent or null */
 /* Prints the document as indented JSON, with a final newline. */
 void cli_view_json(struct cli_view *v, const struct json *root);
 /* Each view prints one response of the API. List views take the whole response ({"runs": […]}). */
@@ -353,8 +371,8 @@ void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struc
 void cli_view_members(struct cli_view *v, const struct json *list);
 void cli_view_table(struct cli_view *v, const struct json *list);
 /* Prints a list in any output format but the table: the whole response `list` as JSON, or the
- * member `key` of each element of `array` (after "kind/" with -o name). Returns false, having
- * printed nothing, if the caller has to print a table. */
+ * member `key` of each element of `array` (after "kind/" with -o name, unless kind is NULL).
+ * Returns false, having printed nothing, if the caller has to print a table. */
 bool cli_no_table(struct cli_view *v, const struct json *list, const struct json *array,
                   const char *kind, const char *key);
 void cli_view_audit(struct cli_view *v, const struct json *list);
@@ -425,8 +443,6 @@ void cli_text_join(struct buf *out, const struct json *words, const char *betwee
 
 /* ---- disks, volumes and devices as text; the caller escapes it (cli_view_data.c) ---- */
 
-/* Appends a number with thousands separators: "41,200". */
-void cli_data_count(struct buf *out, double n);
 /* Appends the node's usable volumes, and its count of usable devices of each kind:
  * "data(ro),shared,2*nvidia.com/gpu". */
 void cli_data_offered(struct buf *out, const struct json *node);

@@ -101,8 +101,7 @@ void cli_image_format(struct buf *out, struct str said, const struct image_ref *
     struct str host = image_ref_host(said);
     char text[IMAGE_REF_CAP];
     if (host.n > 0) {
-        (void)buf_addstr(out, host);
-        (void)buf_addc(out, '/');
+        (void)buf_addf(out, "%.*s/", STR_ARG(host));
     }
     (void)buf_adds(out, image_ref_format(ref, text));
 }

@@ -17,8 +17,7 @@ static void add_error(const struct json *item, struct buf *text)
     struct str field = json_slice(item, "field");
     struct str why = json_slice(item, "detail");
     if (field.n > 0) {
-        cli_text_safe(text, field);
-        (void)buf_adds(text, ": ");
+        cli_text_safef(text, "%.*s: ", STR_ARG(field));
     } else if (why.n == 0) {
         why = json_slice(item, "message");
     }
@@ -43,8 +42,7 @@ static void add_errors(const struct json *errors, struct buf *text)
         if (left_out != 0 || (text->len > 0 && text->len + one.len > TEXT_MAX)) {
             left_out++;
         } else {
-            (void)buf_adds(text, text->len > 0 ? "; " : "");
-            (void)buf_addstr(text, buf_str(&one));
+            (void)buf_addf(text, "%s%s", text->len > 0 ? "; " : "", buf_cstr(&one));
         }
     }
     if (left_out != 0) {
@@ -443,13 +441,10 @@ static const char *signal_name(int64_t number)
 
 static void why_of(const struct json *run, const char *text, struct buf *why)
 {
-    (void)buf_adds(why, "run ");
-    cli_text_safe(why, json_slice(run, "id"));
-    (void)buf_addf(why, " %s", text);
+    cli_text_safef(why, "run %s %s", json_text(run, "id"), text);
     struct str detail = json_slice(run, "detail");
     if (detail.n > 0) {
-        (void)buf_adds(why, ": ");
-        cli_text_safe(why, detail);
+        cli_text_safef(why, ": %.*s", STR_ARG(detail));
     }
 }
 
@@ -510,9 +505,7 @@ int cli_run_exit(const struct json *run, struct buf *why)
     AUTO_BUF struct buf text = BUF_INIT(256);
     cli_text_safe(&text, state);
     if (reason.n > 0) {
-        (void)buf_adds(&text, " (");
-        cli_text_safe(&text, reason);
-        (void)buf_addc(&text, ')');
+        cli_text_safef(&text, " (%.*s)", STR_ARG(reason));
     }
     why_of(run, buf_cstr(&text), why);
     return CLI_EXIT_AGENT;

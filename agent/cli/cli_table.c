@@ -53,6 +53,11 @@ void cli_table_cellf(struct cli_table *t, enum cli_colour colour, const char *fm
     cli_table_cell(t, colour, buf_str(&b));
 }
 
+void cli_table_text(struct cli_table *t, struct str text)
+{
+    cli_table_cell(t, CLI_PLAIN, text.n > 0 ? text : STR("-"));
+}
+
 static size_t cells_len(const struct cli_table *t)
 {
     return t->cells.len / sizeof(struct cli_cell);
@@ -171,6 +176,12 @@ int cli_table_render(const struct cli_table *t, const struct cli_view *v)
         return buf_error(&t->text) != 0 ? buf_error(&t->text) : buf_error(&t->cells);
     }
     return buf_error(v->out);
+}
+
+void cli_table_finish(struct cli_table *t, const struct cli_view *v)
+{
+    (void)cli_table_render(t, v);
+    cli_table_release(t);
 }
 
 const struct json *cli_next_by_rank(const struct json *array, const struct json *last,

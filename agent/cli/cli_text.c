@@ -1,4 +1,5 @@
 /* Formats text for users: escaping for terminals, ages, sizes, word wrapping. */
+#include <stdio.h>
 #include <string.h>
 
 #include "agent/cli/cli_internal.h"
@@ -62,6 +63,33 @@ void cli_text_safe(struct buf *out, struct str s)
         }
         i += len;
     }
+}
+
+void cli_text_vsafef(struct buf *out, const char *fmt, va_list ap)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CLI_TABLE_MAX);
+
+    (void)buf_vaddf(&text, fmt, ap);
+    cli_text_safe(out, buf_str(&text));
+}
+
+void cli_text_safef(struct buf *out, const char *fmt, ...)
+{
+    va_list ap;
+
+    va_start(ap, fmt);
+    cli_text_vsafef(out, fmt, ap);
+    va_end(ap);
+}
+
+void cli_text_line(struct buf *out, const char *fmt, ...)
+{
+    va_list ap;
+
+    va_start(ap, fmt);
+    cli_text_vsafef(out, fmt, ap);
+    va_end(ap);
+    (void)buf_addc(out, '\n');
 }
 
 bool cli_text_is_safe_document(struct str s)
@@ -129,7 +157,7 @@ size_t cli_text_width(struct str s)
     return width;
 }
 
-void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us)
+const char *cli_text_age(int64_t now_us, int64_t then_us, char dst[CLI_FIGURE_CAP])
 {
     static const struct {
         int64_t seconds; /* the unit's length */
@@ -144,8 +172,7 @@ void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us)
         { INT64_C(365) * 86400, INT64_MAX, 'y' },
     };
     if (then_us == 0) {
-        (void)buf_addc(out, '-');
-        return;
+        return "-";
     }
     /* A time in the future counts as age 0: a node's clock may be ahead of ours. */
     int64_t s = now_us > then_us ? (now_us - then_us) / 1000000 : 0;
@@ -153,46 +180,48 @@ void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us)
     while (s >= steps[i].until) {
         i++;
     }
-    (void)buf_addf(out, "%lld%c", (long long)(s / steps[i].seconds), steps[i].unit);
+    (void)snprintf(dst, CLI_FIGURE_CAP, "%lld%c", (long long)(s / steps[i].seconds), steps[i].unit);
+    return dst;
 }
 
-void cli_text_seconds(struct buf *out, double seconds)
+const char *cli_text_seconds(double seconds, char dst[CLI_FIGURE_CAP])
 {
     if (!(seconds >= 0)) {
-        (void)buf_addc(out, '-');
-    } else if (seconds < 0.001) {
-        (void)buf_addf(out, "%.0f us", seconds * 1e6);
+        return "-";
+    }
+    if (seconds < 0.001) {
+        (void)snprintf(dst, CLI_FIGURE_CAP, "%.0f us", seconds * 1e6);
     } else if (seconds < 1) {
-        (void)buf_addf(out, seconds < 0.01 ? "%.1f ms" : "%.0f ms", seconds * 1e3);
+        (void)snprintf(dst, CLI_FIGURE_CAP, seconds < 0.01 ? "%.1f ms" : "%.0f ms", seconds * 1e3);
     } else if (seconds < 60) {
-        (void)buf_addf(out, seconds < 10 ? "%.2f s" : "%.1f s", seconds);
+        (void)snprintf(dst, CLI_FIGURE_CAP, seconds < 10 ? "%.2f s" : "%.1f s", seconds);
     } else if (seconds < 1e15) {
         uint64_t s = (uint64_t)seconds;
         if (s < 3600) {
-            (void)buf_addf(out, "%llum %llus", (unsigned long long)(s / 60),
+            (void)snprintf(dst, CLI_FIGURE_CAP, "%llum %llus", (unsigned long long)(s / 60),
                            (unsigned long long)(s % 60));
         } else if (s < 172800) {
-            (void)buf_addf(out, "%lluh %llum", (unsigned long long)(s / 3600),
+            (void)snprintf(dst, CLI_FIGURE_CAP, "%lluh %llum", (unsigned long long)(s / 3600),
                            (unsigned long long)(s / 60 % 60));
         } else {
-            (void)buf_addf(out, "%llud %lluh", (unsigned long long)(s / 86400),
+            (void)snprintf(dst, CLI_FIGURE_CAP, "%llud %lluh", (unsigned long long)(s / 86400),
                            (unsigned long long)(s / 3600 % 24));
         }
     } else {
-        (void)buf_adds(out, "for ever");
+        return "for ever";
     }
+    return dst;
 }
 
-void cli_text_bytes(struct buf *out, double bytes)
+const char *cli_text_bytes(double bytes, char dst[CLI_FIGURE_CAP])
 {
     static const char units[] = "KMGTPE";
     if (!(bytes >= 0)) {
-        (void)buf_addc(out, '-');
-        return;
+        return "-";
     }
     if (bytes < 1024) {
-        (void)buf_addf(out, "%.0f B", bytes);
-        return;
+        (void)snprintf(dst, CLI_FIGURE_CAP, "%.0f B", bytes);
+        return dst;
     }
     size_t i = 0;
     bytes /= 1024;
@@ -200,8 +229,24 @@ void cli_text_bytes(struct buf *out, double bytes)
         bytes /= 1024;
         i++;
     }
-    (void)buf_addf(out, bytes == (double)(uint64_t)bytes ? "%.0f %ciB" : "%.1f %ciB", bytes,
-                   units[i]);
+    (void)snprintf(dst, CLI_FIGURE_CAP,
+                   bytes == (double)(uint64_t)bytes ? "%.0f %ciB" : "%.1f %ciB", bytes, units[i]);
+    return dst;
+}
+
+const char *cli_text_count(double n, char dst[CLI_FIGURE_CAP])
+{
+    uint64_t rest = n > 0 && n < 1e18 ? (uint64_t)n : 0;
+    char *p = dst + CLI_FIGURE_CAP - 1;
+
+    *p = '\0';
+    for (unsigned digits = 0; digits == 0 || rest != 0; digits++, rest /= 10) {
+        if (digits != 0 && digits % 3 == 0) {
+            *--p = ',';
+        }
+        *--p = (char)('0' + rest % 10);
+    }
+    return p;
 }
 
 void cli_text_wrap(struct buf *out, const char *text, unsigned indent, unsigned width)

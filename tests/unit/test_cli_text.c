@@ -118,10 +118,8 @@ TEST(ages_and_sizes)
         { 172799, "47h" }, { 172800, "2d" }, { 5184000, "8w" }, { 63072000, "2y" }, { -5, "0s" },
     };
     for (size_t i = 0; i < ARRAY_LEN(ages); i++) {
-        AUTO_BUF struct buf b = BUF_INIT(64);
         int64_t now = INT64_C(1700000000) * 1000000;
-        cli_text_age(&b, now, now - ages[i].seconds * 1000000);
-        assert_string_equal(buf_cstr(&b), ages[i].text);
+        assert_string_equal(CLI_AGE(now, now - ages[i].seconds * 1000000), ages[i].text);
     }
     static const struct {
         double value;
@@ -137,15 +135,23 @@ TEST(ages_and_sizes)
         { -1, "-", "-" },
     };
     for (size_t i = 0; i < ARRAY_LEN(numbers); i++) {
-        AUTO_BUF struct buf b = BUF_INIT(64);
-        AUTO_BUF struct buf s = BUF_INIT(64);
-        cli_text_bytes(&b, numbers[i].value);
-        cli_text_seconds(&s, numbers[i].value);
         if (i != 1) {
-            assert_string_equal(buf_cstr(&b), numbers[i].bytes);
+            assert_string_equal(CLI_BYTES(numbers[i].value), numbers[i].bytes);
         }
-        assert_string_equal(buf_cstr(&s), numbers[i].seconds);
+        assert_string_equal(CLI_SECONDS(numbers[i].value), numbers[i].seconds);
     }
+    assert_string_equal(CLI_COUNT(0), "0");
+    assert_string_equal(CLI_COUNT(999), "999");
+    assert_string_equal(CLI_COUNT(1002003), "1,002,003");
+}
+
+TEST(formatted_text_is_escaped)
+{
+    AUTO_BUF struct buf b = BUF_INIT(64);
+
+    cli_text_safef(&b, "%s, ", "a\033");
+    cli_text_line(&b, "%d%s", 1, "\n");
+    assert_string_equal(buf_cstr(&b), "a\\x1b, 1\\n\n");
 }
 
 TEST(table)

@@ -14,8 +14,7 @@ static void names_write(struct buf *out, const struct json *keys)
 
     for (const struct json *v = json_first(keys, "waits_for"); v != NULL && json_str(v, &name);
          v = v->next) {
-        cli_text_safe(out, name);
-        (void)buf_adds(out, v->next != NULL ? ", " : "");
+        cli_text_safef(out, "%.*s%s", STR_ARG(name), v->next != NULL ? ", " : "");
     }
 }
 

@@ -45,8 +45,7 @@ static int report_left(struct cli_ctx *ctx, struct str node, struct str volume)
                         "data before you delete the machine, then run 'agent nodes rm %.*s'",
                         STR_ARG(node), STR_ARG(volume), STR_ARG(node));
     }
-    cli_text_safe(&ctx->out, node);
-    (void)buf_adds(&ctx->out, " has left: nothing depends on it\n");
+    cli_text_line(&ctx->out, "%.*s has left: nothing depends on it", STR_ARG(node));
     return cli_print(ctx, CLI_EXIT_OK);
 }
 

@@ -108,8 +108,7 @@ static int answer_note(struct restoring *r, const struct json *record, size_t ki
     }
     for (const struct json *v = json_first(json_root(doc), "paused"); json_str(v, &schedule);
          v = v->next) {
-        cli_text_safe(&r->paused, schedule);
-        (void)buf_addc(&r->paused, '\n');
+        cli_text_line(&r->paused, "%.*s", STR_ARG(schedule));
     }
     if (json_flag(json_root(doc), "name_taken")) {
         cli_text_safe(&name, json_slice(record, "name"));

@@ -15,8 +15,7 @@
 
 void cli_restore_add_name(struct buf *names, struct str name)
 {
-    (void)buf_adds(names, names->len != 0 ? ", " : "");
-    cli_text_safe(names, name);
+    cli_text_safef(names, "%s%.*s", names->len != 0 ? ", " : "", STR_ARG(name));
 }
 
 void cli_restore_note_token(struct buf *names, struct str line)

@@ -44,8 +44,7 @@ static void report_once(struct scaler *s, const char *subject, struct str text)
 {
     AUTO_BUF struct buf line = BUF_INIT(4096);
 
-    cli_text_safe(&line, str_of(subject));
-    (void)buf_adds(&line, ": ");
+    cli_text_safef(&line, "%s: ", subject);
     cli_text_safe(&line, text);
     if (strstr(buf_cstr(&s->reported), buf_cstr(&line)) == NULL) {
         (void)cli_fail(0, "%s", buf_cstr(&line));
@@ -198,9 +197,8 @@ static void order_machines(struct scaler *s, const char *pool)
     if (machines == 0) {
         return;
     }
-    (void)buf_addf(&s->ctx->out, "%s: ordering %llu: ", pool, (unsigned long long)machines);
-    cli_text_safe(&s->ctx->out, json_slice(json_root(order), "why"));
-    (void)buf_addc(&s->ctx->out, '\n');
+    cli_text_line(&s->ctx->out, "%s: ordering %llu: %s", pool, (unsigned long long)machines,
+                  json_text(json_root(order), "why"));
     (void)cli_print(s->ctx, CLI_EXIT_OK);
     if (run_program(s, pool, machines, &e) != 0) {
         (void)cli_fail(0, "%s: '%s' %s; the pool is tried again after a pause", pool, s->program,

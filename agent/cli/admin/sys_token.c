@@ -233,15 +233,8 @@ static void row_of(struct cli_table *t, const struct json *token, int64_t now_us
 {
     AUTO_BUF struct buf cell = BUF_INIT(4096);
     int64_t expires = cli_json_time(token, "expires_at");
-    const struct json *scopes = json_get(token, "scopes");
     cli_table_cell(t, CLI_BOLD, json_slice(token, "name"));
-    if (scopes != NULL && scopes->type == JSON_ARRAY) {
-        JSON_EACH (scope, scopes) {
-            struct str s;
-            (void)buf_adds(&cell, cell.len > 0 ? "," : "");
-            (void)buf_addstr(&cell, json_str(scope, &s) ? s : STR("?"));
-        }
-    }
+    cli_text_join(&cell, json_get(token, "scopes"), ",");
     cli_table_cell(t, CLI_PLAIN, buf_str(&cell));
     struct str prefix = json_slice(token, "prefix");
     const bool tenant = json_flag(token, "tenant");
@@ -253,16 +246,10 @@ static void row_of(struct cli_table *t, const struct json *token, int64_t now_us
     } else if (expires <= now_us) {
         cli_table_cell(t, CLI_RED, STR("expired"));
     } else {
-        buf_reset(&cell);
-        (void)buf_adds(&cell, "in ");
-        cli_text_age(&cell, expires, now_us);
-        cli_table_cell(t, CLI_PLAIN, buf_str(&cell));
+        cli_table_cellf(t, CLI_PLAIN, "in %s", CLI_AGE(expires, now_us));
     }
-    buf_reset(&cell);
-    cli_text_age(&cell, now_us, cli_json_time(token, "created_at"));
-    cli_table_cell(t, CLI_PLAIN, buf_str(&cell));
-    struct str by = json_slice(token, "created_by");
-    cli_table_cell(t, CLI_PLAIN, by.n > 0 ? by : STR("-"));
+    cli_table_text(t, str_of(CLI_AGE(now_us, cli_json_time(token, "created_at"))));
+    cli_table_text(t, json_slice(token, "created_by"));
     cli_table_cell(t, CLI_PLAIN, json_slice(token, "source"));
 }
 
@@ -287,8 +274,7 @@ static int token_list(struct cli_ctx *ctx)
     if (list != NULL && list->type == JSON_ARRAY) {
         JSON_EACH (token, list) {
             if (names) {
-                cli_text_safe(&ctx->out, json_slice(token, "name"));
-                (void)buf_addc(&ctx->out, '\n');
+                cli_text_line(&ctx->out, "%s", json_text(token, "name"));
             } else {
                 row_of(&t, token, ctx->view.now_us);
             }
@@ -313,8 +299,7 @@ static int token_revoke(struct cli_ctx *ctx)
             /* Report the failure, and go on to revoke the other tokens. */
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", ctx->args.pos[i], e.text);
         } else {
-            cli_text_safe(&ctx->out, str_of(ctx->args.pos[i]));
-            (void)buf_adds(&ctx->out, " revoked\n");
+            cli_text_line(&ctx->out, "%s revoked", ctx->args.pos[i]);
         }
     }
     return cli_print(ctx, code);

@@ -12,9 +12,7 @@ static int acknowledge_entry(struct cli_ctx *ctx, const struct json *problem, st
     cli_target_add(&target, "at", json_text(problem, "at"));
     const int rc = cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, e);
     if (rc == 0) {
-        (void)buf_adds(&ctx->out, "acknowledged: ");
-        cli_text_safe(&ctx->out, json_slice(problem, "detail"));
-        (void)buf_addc(&ctx->out, '\n');
+        cli_text_line(&ctx->out, "acknowledged: %s", json_text(problem, "detail"));
     }
     return rc;
 }

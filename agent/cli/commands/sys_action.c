@@ -68,9 +68,7 @@ bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const
         warn_if_step_left_its_batch(ctx, run);
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {
-        cli_text_safe(&ctx->out, json_slice(root, "id"));
-        (void)buf_addc(&ctx->out, ' ');
-        cli_text_safe(&ctx->out, json_slice(root, "state"));
+        cli_text_safef(&ctx->out, "%s %s", json_text(root, "id"), json_text(root, "state"));
         (void)buf_adds(&ctx->out,
                        is_cancel && !cli_run_ended(root) ? ", is being cancelled\n" : "\n");
     } else {
@@ -98,9 +96,7 @@ static int each_run(struct cli_ctx *ctx, const char *verb)
 
 static void cancelled_print(struct cli_ctx *ctx, const char *job, double runs, double batches)
 {
-    (void)buf_adds(&ctx->out, "job/");
-    cli_text_safe(&ctx->out, str_of(job));
-    (void)buf_addf(&ctx->out, ": %.0f run%s", runs, runs == 1 ? "" : "s");
+    cli_text_safef(&ctx->out, "job/%s: %.0f run%s", job, runs, runs == 1 ? "" : "s");
     if (batches > 0) {
         (void)buf_addf(&ctx->out, " and %.0f batch%s", batches, batches == 1 ? "" : "es");
     }
@@ -228,9 +224,7 @@ static int queue_post(struct cli_ctx *ctx, struct str job, bool pause)
         return cli_print(ctx, CLI_EXIT_OK);
     }
     double queued = cli_json_num(json_root(doc), "queued");
-    (void)buf_adds(&ctx->out, is_batch ? "batch/" : "job/");
-    cli_text_safe(&ctx->out, job);
-    (void)buf_addf(&ctx->out, " %sd", what);
+    cli_text_safef(&ctx->out, "%s%.*s %sd", is_batch ? "batch/" : "job/", STR_ARG(job), what);
     if (queued > 0) {
         (void)buf_addf(&ctx->out, ", %.0f %s", queued, queued == 1 ? "run waits" : "runs wait");
     }
@@ -270,10 +264,8 @@ int cli_node_post(struct cli_ctx *ctx, struct str node, const char *what, struct
     if (cli_call(ctx, "POST", buf_cstr(&target), body, &doc, NULL, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
-    cli_text_safe(&ctx->out, json_slice(json_root(doc), "name"));
-    (void)buf_addc(&ctx->out, ' ');
-    cli_text_safe(&ctx->out, json_slice(json_root(doc), "state"));
-    (void)buf_addc(&ctx->out, '\n');
+    cli_text_line(&ctx->out, "%s %s", json_text(json_root(doc), "name"),
+                  json_text(json_root(doc), "state"));
     return cli_print(ctx, CLI_EXIT_OK);
 }
 

@@ -162,9 +162,7 @@ static bool changes_job(const struct cli_document *d, bool is_dry)
 
 static void print_line(struct cli_ctx *ctx, const char *name, const char *what)
 {
-    (void)buf_adds(&ctx->out, "job/");
-    cli_text_safe(&ctx->out, str_of(name));
-    (void)buf_addf(&ctx->out, "%s\n", ctx->view.format == CLI_FORMAT_NAME ? "" : what);
+    cli_text_line(&ctx->out, "job/%s%s", name, ctx->view.format == CLI_FORMAT_NAME ? "" : what);
 }
 
 static void print_result(struct cli_ctx *ctx, const struct cli_document *d, bool is_dry)

@@ -34,8 +34,7 @@ static void show_progress(struct refreshing *x, const struct json *status)
     const uint64_t total = json_count(status, "total_bytes");
     char sizes[2][24];
 
-    (void)buf_adds(&text, "pulling the newer ");
-    cli_text_safe(&text, x->image);
+    cli_text_safef(&text, "pulling the newer %.*s", STR_ARG(x->image));
     if (total != 0) {
         (void)buf_addf(&text, ": %s of %s",
                        str_fmt_size(sizes[0], sizeof sizes[0], json_count(status, "bytes")),

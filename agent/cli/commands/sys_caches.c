@@ -29,8 +29,7 @@ static int remove_one(struct cli_ctx *ctx, const char *word)
         AUTO_BUF struct buf line = BUF_INIT(1024);
         (void)buf_addf(&line, "%s/%s removed on %s", json_text(c, "job"), json_text(c, "name"),
                        json_text(c, "node"));
-        cli_text_safe(&ctx->out, buf_str(&line));
-        (void)buf_addc(&ctx->out, '\n');
+        cli_text_line(&ctx->out, "%s", buf_cstr(&line));
     }
     cli_silent_nodes(&silent, json_root(doc));
     if (silent.len != 0) {

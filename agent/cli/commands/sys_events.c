@@ -41,9 +41,7 @@ static void show(struct reader *r, struct str text)
     const struct json *ev = json_root(doc);
     const struct json *data = json_get(ev, "data");
     static const char *const members[] = { "subject", "job" };
-    cli_text_safe(out, json_slice(ev, "time"));
-    (void)buf_addc(out, ' ');
-    cli_text_safe(out, json_slice(ev, "type"));
+    cli_text_safef(out, "%s %s", json_text(ev, "time"), json_text(ev, "type"));
     for (size_t i = 0; i < ARRAY_LEN(members); i++) {
         s = json_slice(ev, members[i]);
         if (s.n != 0) {

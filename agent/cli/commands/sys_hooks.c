@@ -129,8 +129,7 @@ static int redeliver(struct cli_ctx *ctx, const char *id)
         return cli_fail(CLI_EXIT_FAILED, "%s: the redelivery started no run: %.*s", id,
                         STR_ARG(json_slice(root, "detail")));
     }
-    cli_text_safe(&ctx->out, json_slice(root, "id"));
-    (void)buf_addc(&ctx->out, '\n');
+    cli_text_line(&ctx->out, "%s", json_text(root, "id"));
     return cli_print(ctx, CLI_EXIT_OK);
 }
 

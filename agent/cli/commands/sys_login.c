@@ -138,17 +138,14 @@ static void say_logged_in(struct cli_ctx *ctx, const char *name, const struct js
 {
     struct str scope;
 
-    (void)buf_addf(&ctx->out, "context/%s is the current one: ", name);
-    cli_text_safe(&ctx->out, str_of(ctx->addr));
+    cli_text_safef(&ctx->out, "context/%s is the current one: %s", name, ctx->addr);
     if (json_slice(me, "name").n != 0) {
         const char *before = " (";
-        (void)buf_adds(&ctx->out, " as ");
-        cli_text_safe(&ctx->out, json_slice(me, "name"));
+        cli_text_safef(&ctx->out, " as %s", json_text(me, "name"));
         for (const struct json *s = json_first(me, "scopes"); s != NULL && json_str(s, &scope);
              s = s->next) {
-            (void)buf_adds(&ctx->out, before);
-            cli_text_safe(&ctx->out, scope);
-            (void)buf_adds(&ctx->out, s->next == NULL ? ")" : "");
+            cli_text_safef(&ctx->out, "%s%.*s%s", before, STR_ARG(scope),
+                           s->next == NULL ? ")" : "");
             before = ", ";
         }
     }

@@ -226,7 +226,6 @@ static int add_number(const struct cli_ctx *ctx, const char *option, struct buf 
 static void say_more(struct cli_ctx *ctx, const char *run, bool nothing)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
-    AUTO_BUF struct buf size = BUF_INIT(64);
     AUTO_BUF struct buf why = BUF_INIT(4096);
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
@@ -239,9 +238,8 @@ static void say_more(struct cli_ctx *ctx, const char *run, bool nothing)
         (void)cli_fail(0, "%s", buf_cstr(&why));
     }
     if (nothing && cli_json_num(json_root(doc), "output_bytes") > 0) {
-        cli_text_bytes(&size, cli_json_num(json_root(doc), "output_bytes"));
         (void)cli_fail(0, "nothing on stderr; 'agent output %s' prints its stdout (%s)",
-                       ctx->args.pos[0], buf_cstr(&size));
+                       ctx->args.pos[0], CLI_BYTES_AT(json_root(doc), "output_bytes"));
     }
 }
 

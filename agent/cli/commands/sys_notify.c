@@ -22,9 +22,7 @@ static int describe_receiver(const struct cli_ctx *ctx, const struct json *v, st
                                : "there is no default receiver (agent notify set)\n");
     for (size_t i = 0; is_set && i < sizeof rows / sizeof rows[0]; i++) {
         if (json_slice(v, rows[i][0]).n != 0) {
-            (void)buf_addf(out, "%s: ", rows[i][1]);
-            cli_text_safe(out, json_slice(v, rows[i][0]));
-            (void)buf_addc(out, '\n');
+            cli_text_line(out, "%s: %s", rows[i][1], json_text(v, rows[i][0]));
         }
     }
     return CLI_EXIT_OK;
@@ -49,10 +47,8 @@ static int describe_test(const struct cli_ctx *ctx, const struct json *v, struct
         if (ctx->args.pos_len == 2) {
             (void)buf_addf(out, "callbacks[%u]: ", (unsigned)json_count(r, "index"));
         }
-        (void)buf_addf(out, "the test message was %s",
-                       is_delivered ? "delivered" : "not accepted: ");
-        cli_text_safe(out, json_slice(r, "detail"));
-        (void)buf_addc(out, '\n');
+        cli_text_line(out, "the test message was %s%s",
+                      is_delivered ? "delivered" : "not accepted: ", json_text(r, "detail"));
         code = is_delivered ? code : CLI_EXIT_FAILED;
     }
     return code;

@@ -50,8 +50,7 @@ size_t cli_show_pipeline(struct cli_ctx *ctx, struct str run)
     (void)buf_addc(&ctx->out, '\n');
     cli_pipeline_describe(&ctx->out, json_root(doc));
     (void)buf_addc(&ctx->out, '\n');
-    (void)cli_table_render(&t, &ctx->view);
-    cli_table_release(&t);
+    cli_table_finish(&t, &ctx->view);
     cli_pipeline_advise(&ctx->out, json_root(doc));
     return runs;
 }

@@ -93,9 +93,8 @@ static int top_once(struct cli_ctx *ctx, struct err *e)
     AUTO_BUF struct buf silent = BUF_INIT(8192);
     cli_silent_nodes(&silent, json_root(runs));
     if (silent.len != 0) {
-        (void)buf_adds(&ctx->out, "... the list may lack runs from these nodes: ");
-        cli_text_safe(&ctx->out, buf_str(&silent));
-        (void)buf_addc(&ctx->out, '\n');
+        cli_text_line(&ctx->out, "... the list may lack runs from these nodes: %s",
+                      buf_cstr(&silent));
     }
     if (!cli_json_null(json_root(runs), "next")) {
         (void)buf_adds(&ctx->out, "... and more: 'agent runs -s running -n 0' lists all\n");

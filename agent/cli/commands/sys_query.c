@@ -260,8 +260,7 @@ static int remove_runs(struct cli_ctx *ctx)
         if (rc != 0 || cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", a->pos[i], e.text);
         } else if (ctx->view.format != CLI_FORMAT_QUIET) {
-            cli_text_safe(&ctx->out, str_of(id));
-            (void)buf_adds(&ctx->out, " removed\n");
+            cli_text_line(&ctx->out, "%s removed", id);
         }
     }
     return cli_print(ctx, code);
@@ -388,8 +387,7 @@ static int remove_each(struct cli_ctx *ctx, remove_fn *remove)
         if (remove(ctx, ctx->args.pos[i], &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", ctx->args.pos[i], e.text);
         } else if (ctx->view.format != CLI_FORMAT_QUIET) {
-            cli_text_safe(&ctx->out, str_of(ctx->args.pos[i]));
-            (void)buf_adds(&ctx->out, " removed\n");
+            cli_text_line(&ctx->out, "%s removed", ctx->args.pos[i]);
         }
     }
     return cli_print(ctx, code);
@@ -478,11 +476,9 @@ static int prune_images(struct cli_ctx *ctx)
             if (!json_real(item, &n)) {
                 continue;
             }
-            (void)buf_adds(&ctx->out, ", ");
-            cli_text_safe(&ctx->out, item->key);
-            (void)buf_addc(&ctx->out, ' ');
+            cli_text_safef(&ctx->out, ", %.*s ", STR_ARG(item->key));
             if (str_ends(item->key, "bytes")) {
-                cli_text_bytes(&ctx->out, n);
+                (void)buf_adds(&ctx->out, CLI_BYTES(n));
             } else {
                 (void)buf_addf(&ctx->out, "%.0f", n);
             }
@@ -551,8 +547,7 @@ static int search_runs(const struct json *root, struct str word, char *dst, size
             return -ENOENT;
         }
         if (found <= 4) {
-            (void)buf_adds(&several, found > 1 ? ", " : "");
-            cli_text_safe(&several, id);
+            cli_text_safef(&several, "%s%.*s", found > 1 ? ", " : "", STR_ARG(id));
         }
     }
     if (found > 1) {

@@ -52,10 +52,9 @@ static ssize_t payload_source(void *arg, void *p, size_t n, struct err *e)
             cli_progress_bar(&b, load->sent, load->length);
             (void)buf_addc(&b, ' ');
         }
-        cli_text_bytes(&b, (double)load->sent);
+        (void)buf_adds(&b, CLI_BYTES((double)load->sent));
         if (load->has_length) {
-            (void)buf_adds(&b, " of ");
-            cli_text_bytes(&b, (double)load->length);
+            (void)buf_addf(&b, " of %s", CLI_BYTES((double)load->length));
         }
         cli_progress_show(load->progress, buf_cstr(&b));
     }

@@ -71,21 +71,15 @@ static int test_print(struct cli_ctx *ctx, const struct json *root)
     struct str problem = json_slice(root, "payload_problem");
 
     const bool would = json_flag(root, "would_fire");
-    (void)buf_adds(&ctx->out, would ? "yes: " : "no: ");
-    cli_text_safe(&ctx->out, json_slice(root, "detail"));
-    (void)buf_addc(&ctx->out, '\n');
+    cli_text_line(&ctx->out, "%s%s", would ? "yes: " : "no: ", json_text(root, "detail"));
     if (problem.n != 0) {
-        cli_text_safe(&ctx->out, problem);
-        (void)buf_addc(&ctx->out, '\n');
+        cli_text_line(&ctx->out, "%.*s", STR_ARG(problem));
     }
     for (const struct json *m = parts != NULL ? parts->child : NULL; m != NULL; m = m->next) {
         struct str found = json_slice(m, "found");
         const bool holds = json_flag(m, "holds");
-        (void)buf_adds(&ctx->out, holds ? "  yes  " : "  no   ");
-        cli_text_safe(&ctx->out, json_slice(m, "condition"));
-        (void)buf_adds(&ctx->out, found.n != 0 ? ": " : "");
-        cli_text_safe(&ctx->out, found);
-        (void)buf_addc(&ctx->out, '\n');
+        cli_text_line(&ctx->out, "%s%s%s%.*s", holds ? "  yes  " : "  no   ",
+                      json_text(m, "condition"), found.n != 0 ? ": " : "", STR_ARG(found));
     }
     return cli_print(ctx, would ? CLI_EXIT_OK : CLI_EXIT_FAILED);
 }
@@ -130,8 +124,7 @@ static int trigger_do(struct cli_ctx *ctx, const char *verb, const char *trigger
         return test_print(ctx, root);
     }
     if (strcmp(verb, "fire") == 0) {
-        cli_text_safe(&ctx->out, json_slice(root, "id"));
-        (void)buf_addc(&ctx->out, '\n');
+        cli_text_line(&ctx->out, "%s", json_text(root, "id"));
     } else if (ctx->view.format != CLI_FORMAT_QUIET) {
         (void)buf_addf(&ctx->out, "trigger/%s%s%s %sd\n", trigger, name != NULL ? "/" : "",
                        name != NULL ? name : "", verb);
@@ -222,8 +215,7 @@ static int fire_time(struct cli_ctx *ctx, const char *at, struct str payload, st
     if (ctx->view.format == CLI_FORMAT_JSON) {
         cli_view_json(&ctx->view, json_root(doc));
     } else {
-        cli_text_safe(&ctx->out, json_slice(json_root(doc), "id"));
-        (void)buf_addc(&ctx->out, '\n');
+        cli_text_line(&ctx->out, "%s", json_text(json_root(doc), "id"));
     }
     (void)cli_print(ctx, CLI_EXIT_OK);
     warn_of_other_date(ctx, at, json_slice(json_root(doc), "id"));

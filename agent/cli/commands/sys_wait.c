@@ -252,20 +252,16 @@ static void show_progress(struct wait *w)
     struct str state = json_slice(run, "state");
     int64_t started = cli_json_time(run, "started_at");
     int64_t since = started > 0 ? started : cli_json_time(run, "created_at");
-    cli_text_safe(&b, state);
-    (void)buf_addc(&b, ' ');
-    cli_text_age(&b, sys_wall_us(), since);
+    cli_text_safef(&b, "%.*s %s", STR_ARG(state), CLI_AGE(sys_wall_us(), since));
     struct str node = json_slice(run, "node");
     if (node.n > 0 && started > 0) {
-        (void)buf_adds(&b, " on ");
-        cli_text_safe(&b, node);
+        cli_text_safef(&b, " on %.*s", STR_ARG(node));
     }
     if (!cli_json_null(run, "progress")) {
         (void)buf_addf(&b, ", %.0f%%", cli_json_num(json_get(run, "progress"), "percent"));
     }
     if (w->streams[0].seen > 0) {
-        (void)buf_adds(&b, ", output ");
-        cli_text_bytes(&b, (double)w->streams[0].seen);
+        (void)buf_addf(&b, ", output %s", CLI_BYTES((double)w->streams[0].seen));
     }
     cli_progress_show(w->progress, buf_cstr(&b));
 }

@@ -219,8 +219,7 @@ void cli_doctor_view(const struct cli_doctor *d, struct cli_view *v)
             cli_table_cellf(&t, CLI_DIM, "to get it: %s", fix_of(d, i));
         }
     }
-    (void)cli_table_render(&t, v);
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
 }
 
 int cli_doctor_exit(const struct cli_doctor *d)

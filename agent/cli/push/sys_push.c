@@ -263,8 +263,7 @@ static int which(const struct image_manifest *index, struct err *e)
     for (size_t i = 0; index->entries != NULL && i < index->entries_len; i++) {
         const char *name = index->entries[i].ref_name;
         if (name != NULL) {
-            (void)buf_adds(&names, names.len > 0 ? ", " : ": ");
-            cli_text_safe(&names, str_of(name));
+            cli_text_safef(&names, "%s%s", names.len > 0 ? ", " : ": ", name);
         }
     }
     return err_say(e, -EINVAL,
@@ -428,8 +427,8 @@ static int measure(struct push *p, const char *member, bool is_layer, struct ima
     fd_close(m.fd);
     digest_ctx_final(hash, &ret->digest);
     AUTO_BUF struct buf type = BUF_INIT(IMAGE_MEDIA_TYPE_MAX);
-    (void)buf_adds(&type, is_layer ? IMAGE_TYPE_OCI_LAYER : IMAGE_TYPE_OCI_CONFIG);
-    (void)buf_adds(&type, is_layer ? kind : "");
+    (void)buf_addf(&type, "%s%s", is_layer ? IMAGE_TYPE_OCI_LAYER : IMAGE_TYPE_OCI_CONFIG,
+                   is_layer ? kind : "");
     INSIST(str_copy(ret->media_type, sizeof(ret->media_type), buf_str(&type)) == 0);
     return rc;
 }

@@ -55,8 +55,8 @@ static int open_upload(struct cli_upload *u, const struct digest *d, struct buf 
     if (status == 202 && !str_starts(where, "/")) {
         return err_say(e, -EPROTO, "the node's response has no upload location");
     }
-    (void)buf_addstr(location, where);
-    (void)buf_addf(location, "%cdigest=%s", str_find(where, '?') >= 0 ? '&' : '?', text);
+    (void)buf_addf(location, "%.*s%cdigest=%s", STR_ARG(where),
+                   str_find(where, '?') >= 0 ? '&' : '?', text);
     return buf_error(location) == 0 ? 0 : err_say(e, -E2BIG, "the node's answer is too long");
 }
 
@@ -77,11 +77,8 @@ static ssize_t with_progress(void *arg, void *data, size_t n, struct err *e)
         AUTO_BUF struct buf b = BUF_INIT(512);
         (void)buf_adds(&b, "pushing ");
         cli_progress_bar(&b, s->done, s->total);
-        (void)buf_addc(&b, ' ');
-        cli_text_bytes(&b, (double)s->done);
-        (void)buf_adds(&b, " of ");
-        cli_text_bytes(&b, (double)s->total);
-        (void)buf_addf(&b, ", blob %u", u->blobs);
+        (void)buf_addf(&b, " %s of %s, blob %u", CLI_BYTES((double)s->done),
+                       CLI_BYTES((double)s->total), u->blobs);
         cli_progress_show(&u->progress, buf_cstr(&b));
     }
     return got;
@@ -161,10 +158,9 @@ void cli_upload_report(struct cli_upload *u, const struct digest *d)
         (void)buf_addf(out, "%s\n", digest_format(d, text));
     } else {
         char name[IMAGE_REF_CAP];
-        (void)buf_addf(out, "%s %s, %u of %u blobs were new, ", image_ref_format(&u->ref, name),
-                       digest_format(d, text), u->blobs_new, u->blobs);
-        cli_text_bytes(out, (double)u->bytes_new);
-        (void)buf_adds(out, " sent\n");
+        (void)buf_addf(out, "%s %s, %u of %u blobs were new, %s sent\n",
+                       image_ref_format(&u->ref, name), digest_format(d, text), u->blobs_new,
+                       u->blobs, CLI_BYTES((double)u->bytes_new));
     }
     u->blobs = u->blobs_new = 0;
     u->bytes_new = 0;

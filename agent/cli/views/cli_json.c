@@ -18,8 +18,12 @@ int64_t cli_json_time(const struct json *o, const char *key)
 
 bool cli_json_null(const struct json *o, const char *key)
 {
-    const struct json *v = json_get(o, key);
-    return v == NULL || v->type == JSON_NULL;
+    return json_given(o, key) == NULL;
+}
+
+double cli_json_measure(const struct json *o, const char *key)
+{
+    return cli_json_null(o, key) ? -1 : cli_json_num(o, key);
 }
 
 void cli_view_json(struct cli_view *v, const struct json *root)

@@ -64,38 +64,22 @@ bool cli_no_table(struct cli_view *v, const struct json *list, const struct json
         return true;
     }
     JSON_EACH (item, array) {
-        if (v->format == CLI_FORMAT_NAME) {
+        if (v->format == CLI_FORMAT_NAME && kind != NULL) {
             (void)buf_addf(v->out, "%s/", kind);
         }
-        cli_text_safe(v->out, json_slice(item, key));
-        (void)buf_addc(v->out, '\n');
+        cli_text_line(v->out, "%s", json_text(item, key));
     }
     return true;
 }
 
 static void age_cell(struct cli_view *v, struct cli_table *t, int64_t then_us)
 {
-    AUTO_BUF struct buf b = BUF_INIT(64);
-    cli_text_age(&b, v->now_us, then_us);
-    cli_table_cell(t, CLI_PLAIN, buf_str(&b));
+    cli_table_text(t, str_of(CLI_AGE(v->now_us, then_us)));
 }
 
 static void bytes_cell(struct cli_table *t, double bytes)
 {
-    AUTO_BUF struct buf b = BUF_INIT(64);
-    cli_text_bytes(&b, bytes);
-    cli_table_cell(t, CLI_PLAIN, buf_str(&b));
-}
-
-/* Adds a cell with the size in the member `key`, or "-" if that is missing. */
-static void known_bytes_cell(struct cli_table *t, const struct json *o, const char *key)
-{
-    bytes_cell(t, cli_json_null(o, key) ? -1 : cli_json_num(o, key));
-}
-
-static void text_cell(struct cli_table *t, struct str s)
-{
-    cli_table_cell(t, CLI_PLAIN, s.n > 0 ? s : STR("-"));
+    cli_table_text(t, str_of(CLI_BYTES(bytes)));
 }
 
 /* Adds a cell with a timestamp, without its fraction of a second. */
@@ -103,7 +87,7 @@ static void moment_cell(struct cli_table *t, struct str time)
 {
     ptrdiff_t dot = str_find(time, '.');
     if (dot < 0 || !str_ends(time, "Z")) {
-        text_cell(t, time);
+        cli_table_text(t, time);
         return;
     }
     cli_table_cellf(t, CLI_PLAIN, "%.*sZ", STR_ARG(str_slice(time, 0, (size_t)dot)));
@@ -118,28 +102,22 @@ static void number_cell(struct cli_table *t, const struct json *o, const char *k
     cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(o, key));
 }
 
-static void finish(struct cli_view *v, struct cli_table *t)
-{
-    (void)cli_table_render(t, v);
-    cli_table_release(t);
-}
-
 /* Adds a cell that says how long the run took, or has been running. */
 void cli_add_time_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
 {
-    AUTO_BUF struct buf b = BUF_INIT(64);
-    int64_t started = cli_json_time(run, "started_at");
-    int64_t ended = cli_json_time(run, "ended_at");
+    const int64_t started = cli_json_time(run, "started_at");
+    const int64_t ended = cli_json_time(run, "ended_at");
+    double seconds;
     if (started == 0) {
-        (void)buf_addc(&b, '-');
+        seconds = -1;
     } else if (ended > started && cli_json_null(run, "run_seconds")) { /* no measured duration */
-        cli_text_seconds(&b, (double)(ended - started) / 1e6);
+        seconds = (double)(ended - started) / 1e6;
     } else if (cli_run_ended(run)) {
-        cli_text_seconds(&b, cli_json_num(run, "run_seconds"));
+        seconds = cli_json_num(run, "run_seconds");
     } else {
-        cli_text_seconds(&b, v->now_us > started ? (double)(v->now_us - started) / 1e6 : 0);
+        seconds = v->now_us > started ? (double)(v->now_us - started) / 1e6 : 0;
     }
-    cli_table_cell(t, CLI_PLAIN, buf_str(&b));
+    cli_table_text(t, str_of(CLI_SECONDS(seconds)));
 }
 
 /* Adds the RESULT cell of a run: how it ended ("exit 3", "signal 9", or its reason), its progress,
@@ -151,14 +129,9 @@ void cli_add_result_cell(struct cli_view *v, struct cli_table *t, const struct j
     const struct json *counts = json_get(batch, "counts");
     const int64_t due_us = cli_run_due_us(run, v->now_us);
     if (due_us != 0) {
-        AUTO_BUF struct buf b = BUF_INIT(64);
-        (void)buf_adds(&b, "in ");
-        cli_text_age(&b, due_us, v->now_us);
-        text_cell(t, buf_str(&b));
+        cli_table_cellf(t, CLI_PLAIN, "in %s", CLI_AGE(due_us, v->now_us));
     } else if (!cli_json_null(run, "waits_for")) {
-        AUTO_BUF struct buf b = BUF_INIT(128);
-        (void)buf_addf(&b, "for %.*s", STR_ARG(json_slice(run, "waits_for")));
-        text_cell(t, buf_str(&b));
+        cli_table_cellf(t, CLI_PLAIN, "for %s", json_text(run, "waits_for"));
     } else if (counts != NULL) {
         cli_table_cellf(t, CLI_PLAIN, "%.0f of %.0f", cli_json_num(counts, "succeeded"),
                         cli_json_num(batch, "count"));
@@ -169,7 +142,7 @@ void cli_add_result_cell(struct cli_view *v, struct cli_table *t, const struct j
     } else if (reason.n == 0 && !cli_json_null(run, "progress")) {
         cli_table_cellf(t, CLI_PLAIN, "%.0f%%", cli_json_num(json_get(run, "progress"), "percent"));
     } else {
-        text_cell(t, reason);
+        cli_table_text(t, reason);
     }
 }
 
@@ -199,7 +172,7 @@ static void id_cell(struct cli_table *t, const struct json *run)
         (void)buf_adds(&b, i < depth ? goes_on ? "|  " : "   " : goes_on ? "|- " : "`- ");
     }
     (void)buf_addstr(&b, json_slice(run, "id"));
-    text_cell(t, buf_str(&b));
+    cli_table_text(t, buf_str(&b));
 }
 
 static void runs_table(struct cli_view *v, const struct json *runs)
@@ -215,16 +188,16 @@ static void runs_table(struct cli_view *v, const struct json *runs)
             state = STR("debug");
         }
         id_cell(&t, run);
-        text_cell(&t, job_or_image(run));
+        cli_table_text(&t, job_or_image(run));
         cli_table_cell(&t, cli_state_colour(state), state);
         cli_add_result_cell(v, &t, run);
-        text_cell(&t, json_slice(run, "node"));
+        cli_table_text(&t, json_slice(run, "node"));
         cli_add_time_cell(v, &t, run);
-        known_bytes_cell(&t, used, "memory_peak_bytes");
-        known_bytes_cell(&t, run, "output_bytes");
+        bytes_cell(&t, cli_json_measure(used, "memory_peak_bytes"));
+        bytes_cell(&t, cli_json_measure(run, "output_bytes"));
         age_cell(v, &t, cli_json_time(run, "created_at"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_runs(struct cli_view *v, const struct json *list)
@@ -284,9 +257,9 @@ void cli_view_batches(struct cli_view *v, const struct json *list)
         const struct json *counts = json_get(b, "counts");
         const bool is_paused = json_flag(b, "paused") && cli_json_null(b, "ended_at");
         const struct str state = is_paused ? STR("paused") : json_slice(b, "state");
-        AUTO_BUF struct buf left = BUF_INIT(64);
-        text_cell(&t, json_slice(b, "id"));
-        text_cell(&t, json_slice(b, "job"));
+        const double left = is_paused ? -1 : cli_json_measure(b, "remaining_seconds");
+        cli_table_text(&t, json_slice(b, "id"));
+        cli_table_text(&t, json_slice(b, "job"));
         cli_table_cell(&t, cli_state_colour(state), state);
         number_cell(&t, b, "count");
         number_cell(&t, counts, "queued");
@@ -294,22 +267,17 @@ void cli_view_batches(struct cli_view *v, const struct json *list)
         cli_table_cellf(&t, CLI_PLAIN, "%.0f",
                         cli_json_num(counts, "failed") + cli_json_num(counts, "timed_out") +
                             cli_json_num(counts, "lost"));
-        if (is_paused || cli_json_null(b, "remaining_seconds")) {
-            (void)buf_addc(&left, '-');
-        } else {
-            cli_text_seconds(&left, cli_json_num(b, "remaining_seconds"));
-        }
-        cli_table_cell(&t, CLI_PLAIN, buf_str(&left));
+        cli_table_text(&t, str_of(CLI_SECONDS(left)));
         age_cell(v, &t, cli_json_time(b, "created_at"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 static void caps_cell(struct cli_table *t, const struct json *node)
 {
     AUTO_BUF struct buf b = BUF_INIT(256);
     cli_text_features(&b, node);
-    text_cell(t, buf_str(&b));
+    cli_table_text(t, buf_str(&b));
 }
 
 static void data_cells(struct cli_table *t, const struct json *node)
@@ -318,7 +286,7 @@ static void data_cells(struct cli_table *t, const struct json *node)
     const double disk = cli_json_num(json_get(node, "disk"), "bytes");
     bytes_cell(t, disk > 0 ? disk : -1);
     cli_data_offered(&b, node);
-    text_cell(t, buf_str(&b));
+    cli_table_text(t, buf_str(&b));
 }
 
 /* "alive", or for a node that is not active "alive,catching_up" or "alive,unfit:disk". */
@@ -363,16 +331,14 @@ static void nodes_table(struct cli_view *v, const struct json *nodes, size_t gon
             continue;
         }
         double load = 0;
-        const struct json *loads = json_get(node, "load");
-        bool has_load =
-            loads != NULL && loads->type == JSON_ARRAY && json_real(loads->child, &load);
-        text_cell(&t, json_slice(node, "name"));
-        text_cell(&t, json_slice(node, "address"));
+        bool has_load = json_real(json_first(node, "load"), &load);
+        cli_table_text(&t, json_slice(node, "name"));
+        cli_table_text(&t, json_slice(node, "address"));
         add_node_state_cell(&t, node);
         if (has_runner) {
-            text_cell(&t, json_slice(node, "role"));
+            cli_table_text(&t, json_slice(node, "role"));
         }
-        text_cell(&t, json_slice(node, "class"));
+        cli_table_text(&t, json_slice(node, "class"));
         caps_cell(&t, node);
         number_cell(&t, node, "cpus");
         bytes_cell(&t, cli_json_num(node, "memory_bytes"));
@@ -380,17 +346,17 @@ static void nodes_table(struct cli_view *v, const struct json *nodes, size_t gon
         number_cell(&t, node, "queued");
         number_cell(&t, node, "slots");
         cli_table_cellf(&t, CLI_PLAIN, has_load ? "%.2f" : "-", load);
-        text_cell(&t, json_slice(node, "version"));
+        cli_table_text(&t, json_slice(node, "version"));
         double up = cli_json_num(node, "uptime_seconds");
         age_cell(v, &t, up > 0 && up < 1e12 ? v->now_us - (int64_t)(up * 1e6) : 0);
         /* The column KNOWN: the age of this information about the node. */
-        double age = cli_json_null(node, "age_seconds") ? -1 : cli_json_num(node, "age_seconds");
+        double age = cli_json_measure(node, "age_seconds");
         age_cell(v, &t, age >= 0 && age < 1e12 ? v->now_us - (int64_t)(age * 1e6) : 0);
         if (data) {
             data_cells(&t, node);
         }
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
     if (gone > gone_max) {
         (void)buf_addf(v->out, "... and %zu more that are gone: 'agent nodes' lists all\n",
                        gone - gone_max);
@@ -405,8 +371,7 @@ struct node_line {
 static void out_line(void *arg, struct str text)
 {
     const struct node_line *l = arg;
-    cli_text_safe(l->out, l->node);
-    (void)buf_adds(l->out, ": ");
+    cli_text_safef(l->out, "%.*s: ", STR_ARG(l->node));
     cli_text_safe(l->out, text);
     (void)buf_addc(l->out, '\n');
 }
@@ -434,7 +399,7 @@ void cli_view_files(struct cli_view *v, const struct json *list)
     cli_table_init(&t, heads);
     JSON_EACH (f, files) {
         const struct str type = json_slice(f, "type");
-        text_cell(&t, json_slice(f, "mode"));
+        cli_table_text(&t, json_slice(f, "mode"));
         bytes_cell(&t, str_eqs(type, "file") ? cli_json_num(f, "size") : -1);
         moment_cell(&t, json_slice(f, "modified_at"));
         cli_table_cellf(&t, CLI_PLAIN, "%s%s%s", json_text(f, "path"),
@@ -443,7 +408,7 @@ void cli_view_files(struct cli_view *v, const struct json *list)
                                                    : "",
                         json_text(f, "target"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_caches(struct cli_view *v, const struct json *list)
@@ -461,20 +426,15 @@ void cli_view_caches(struct cli_view *v, const struct json *list)
         (void)buf_addf(&b, "%s%s/%s", v->format == CLI_FORMAT_NAME ? "cache/" : "",
                        json_text(c, "job"), json_text(c, "name"));
         if (v->format != CLI_FORMAT_TABLE) {
-            cli_text_safe(v->out, buf_str(&b));
-            (void)buf_addc(v->out, '\n');
+            cli_text_line(v->out, "%s", buf_cstr(&b));
             continue;
         }
-        text_cell(&t, buf_str(&b));
-        text_cell(&t, json_slice(c, "node"));
-        known_bytes_cell(&t, c, "bytes");
-        buf_reset(&b);
-        if (!cli_json_null(c, "saves_seconds")) {
-            cli_text_seconds(&b, cli_json_num(c, "saves_seconds"));
-        }
-        text_cell(&t, buf_str(&b));
+        cli_table_text(&t, buf_str(&b));
+        cli_table_text(&t, json_slice(c, "node"));
+        bytes_cell(&t, cli_json_measure(c, "bytes"));
+        cli_table_text(&t, str_of(CLI_SECONDS(cli_json_measure(c, "saves_seconds"))));
         if (json_flag(c, "in_use")) {
-            text_cell(&t, STR("now"));
+            cli_table_text(&t, STR("now"));
         } else {
             age_cell(v, &t, cli_json_time(c, "used_at"));
         }
@@ -498,15 +458,11 @@ void cli_view_members(struct cli_view *v, const struct json *list)
     cli_table_init(&t, heads);
     JSON_EACH (m, members) {
         struct str state = json_slice(m, "state");
-        const struct json *self = json_get(m, "self");
-        const struct json *ours = json_get(m, "agent");
-        bool is_self = false;
-        bool is_ours = false;
+        const bool is_self = json_flag(m, "self");
+        const bool is_ours = json_flag(m, "agent");
         double rtt = cli_json_num(m, "rtt_us");
-        (void)(self != NULL && json_bool(self, &is_self));
-        (void)(ours != NULL && json_bool(ours, &is_ours));
-        text_cell(&t, json_slice(m, "name"));
-        text_cell(&t, json_slice(m, "address"));
+        cli_table_text(&t, json_slice(m, "name"));
+        cli_table_text(&t, json_slice(m, "address"));
         cli_table_cell(&t, cli_state_colour(state), state);
         number_cell(&t, m, "incarnation");
         cli_table_cellf(&t, CLI_PLAIN, rtt > 0 ? "%.1f ms" : "-", rtt / 1000);
@@ -514,12 +470,11 @@ void cli_view_members(struct cli_view *v, const struct json *list)
                        is_self   ? STR("self")
                        : is_ours ? STR("agent")
                                  : STR("other"));
-        const struct json *meta = json_get(m, "meta");
-        double port = meta != NULL ? cli_json_num(meta, "http_port") : 0;
+        double port = cli_json_num(json_get(m, "meta"), "http_port");
         cli_table_cellf(&t, CLI_PLAIN, port > 0 ? "%.0f" : "-", port);
         age_cell(v, &t, v->now_us - (int64_t)(cli_json_num(m, "state_ms") * 1000));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_table(struct cli_view *v, const struct json *list)
@@ -534,15 +489,15 @@ void cli_view_table(struct cli_view *v, const struct json *list)
     cli_table_init(&t, heads);
     JSON_EACH (row, rows) {
         struct str owner = json_slice(row, "owner");
-        text_cell(&t, json_slice(row, "type"));
-        text_cell(&t, owner.n != 0 ? owner : STR("cluster"));
-        text_cell(&t, json_slice(row, "key"));
-        text_cell(&t, json_slice(row, "writer"));
+        cli_table_text(&t, json_slice(row, "type"));
+        cli_table_text(&t, owner.n != 0 ? owner : STR("cluster"));
+        cli_table_text(&t, json_slice(row, "key"));
+        cli_table_text(&t, json_slice(row, "writer"));
         number_cell(&t, row, "version");
         number_cell(&t, row, "bytes");
         age_cell(v, &t, cli_json_time(row, "written_at"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 /* Returns the text for a trigger's WHEN column: the member that says what makes it fire, such as a
@@ -578,7 +533,7 @@ static void add_when_cell(struct cli_table *t, const struct json *trigger)
         cli_text_join(&text, awaited, " and ");
         (void)buf_addc(&text, ')');
     }
-    text_cell(t, buf_str(&text));
+    cli_table_text(t, buf_str(&text));
 }
 
 /* Prints a line about the last request that a web hook refused. */
@@ -586,16 +541,9 @@ static void last_refusal(struct cli_view *v, const struct json *t)
 {
     const struct json *r = json_get(t, "refused");
 
-    cli_text_safe(v->out, json_slice(t, "job"));
-    (void)buf_addc(v->out, '/');
-    cli_text_safe(v->out, json_slice(t, "name"));
-    (void)buf_adds(v->out, " was refused ");
-    cli_text_age(v->out, v->now_us, cli_json_time(r, "at"));
-    (void)buf_adds(v->out, " ago, from ");
-    cli_text_safe(v->out, json_slice(r, "from"));
-    (void)buf_adds(v->out, ": ");
-    cli_text_safe(v->out, json_slice(r, "detail"));
-    (void)buf_addc(v->out, '\n');
+    cli_text_line(v->out, "%s/%s was refused %s ago, from %s: %s", json_text(t, "job"),
+                  json_text(t, "name"), CLI_AGE(v->now_us, cli_json_time(r, "at")),
+                  json_text(r, "from"), json_text(r, "detail"));
 }
 
 void cli_view_triggers(struct cli_view *v, const struct json *list)
@@ -610,20 +558,18 @@ void cli_view_triggers(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, triggers) {
-        struct str next =
-            json_slice(json_get(m, "next") != NULL ? json_at(json_get(m, "next"), 0) : NULL, "at");
-        bool paused = false;
-        text_cell(&t, json_slice(m, "job"));
-        text_cell(&t, json_slice(m, "kind"));
-        text_cell(&t, json_slice(m, "name"));
+        struct str next = json_slice(json_first(m, "next"), "at");
+        const bool paused = json_flag(m, "paused");
+        cli_table_text(&t, json_slice(m, "job"));
+        cli_table_text(&t, json_slice(m, "kind"));
+        cli_table_text(&t, json_slice(m, "name"));
         add_when_cell(&t, m);
-        text_cell(&t, json_slice(m, "time_zone"));
+        cli_table_text(&t, json_slice(m, "time_zone"));
         number_cell(&t, m, "missed");
         number_cell(&t, m, "skipped");
-        (void)(json_get(m, "paused") != NULL && json_bool(json_get(m, "paused"), &paused));
         moment_cell(&t, paused ? STR("paused") : next.n != 0 ? next : json_slice(m, "problem"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
     JSON_EACH (m, triggers) {
         if (v->heads && json_get(m, "refused") != NULL) {
             last_refusal(v, m);
@@ -659,14 +605,14 @@ void cli_view_schedule(struct cli_view *v, const struct json *list)
             continue;
         }
         JSON_EACH (one, next) {
-            text_cell(&t, json_slice(m, "name"));
-            text_cell(&t, json_slice(m, "cron"));
+            cli_table_text(&t, json_slice(m, "name"));
+            cli_table_text(&t, json_slice(m, "cron"));
             moment_cell(&t, json_slice(one, "at"));
-            text_cell(&t, json_slice(one, "local"));
-            text_cell(&t, json_slice(m, "time_zone"));
+            cli_table_text(&t, json_slice(one, "local"));
+            cli_table_text(&t, json_slice(m, "time_zone"));
         }
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_callbacks(struct cli_view *v, const struct json *list)
@@ -681,16 +627,16 @@ void cli_view_callbacks(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, callbacks) {
-        text_cell(&t, json_slice(m, "id"));
-        text_cell(&t, json_slice(m, "job"));
-        text_cell(&t, json_slice(m, "state"));
+        cli_table_text(&t, json_slice(m, "id"));
+        cli_table_text(&t, json_slice(m, "job"));
+        cli_table_text(&t, json_slice(m, "state"));
         number_cell(&t, m, "tries");
         number_cell(&t, m, "status");
         moment_cell(&t, json_slice(m, "next_at"));
-        text_cell(&t, json_slice(m, "url"));
-        text_cell(&t, json_slice(m, "detail"));
+        cli_table_text(&t, json_slice(m, "url"));
+        cli_table_text(&t, json_slice(m, "detail"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_deliveries(struct cli_view *v, const struct json *list)
@@ -705,16 +651,16 @@ void cli_view_deliveries(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, deliveries) {
-        text_cell(&t, json_slice(m, "id"));
+        cli_table_text(&t, json_slice(m, "id"));
         moment_cell(&t, json_slice(m, "at"));
-        text_cell(&t, json_slice(m, "job"));
-        text_cell(&t, json_slice(m, "hook"));
-        text_cell(&t, json_slice(m, "result"));
-        text_cell(&t, json_slice(m, "run"));
-        text_cell(&t, json_slice(m, "from"));
-        text_cell(&t, json_slice(m, "detail"));
+        cli_table_text(&t, json_slice(m, "job"));
+        cli_table_text(&t, json_slice(m, "hook"));
+        cli_table_text(&t, json_slice(m, "result"));
+        cli_table_text(&t, json_slice(m, "run"));
+        cli_table_text(&t, json_slice(m, "from"));
+        cli_table_text(&t, json_slice(m, "detail"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_contexts(struct cli_view *v, const struct json *list)
@@ -730,12 +676,12 @@ void cli_view_contexts(struct cli_view *v, const struct json *list)
     JSON_EACH (c, contexts) {
         const bool current = json_flag(c, "current");
         const bool has_token = json_flag(c, "has_token");
-        text_cell(&t, json_slice(c, "name"));
-        text_cell(&t, str_of(current ? "*" : ""));
-        text_cell(&t, json_slice(c, "node"));
-        text_cell(&t, str_of(has_token ? "saved" : ""));
+        cli_table_text(&t, json_slice(c, "name"));
+        cli_table_text(&t, str_of(current ? "*" : ""));
+        cli_table_text(&t, json_slice(c, "node"));
+        cli_table_text(&t, str_of(has_token ? "saved" : ""));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_secrets(struct cli_view *v, const struct json *list)
@@ -749,11 +695,11 @@ void cli_view_secrets(struct cli_view *v, const struct json *list)
     }
     cli_table_init(&t, heads);
     JSON_EACH (m, secrets) {
-        text_cell(&t, json_slice(m, "name"));
+        cli_table_text(&t, json_slice(m, "name"));
         moment_cell(&t, json_slice(m, "updated_at"));
-        text_cell(&t, json_slice(m, "by"));
+        cli_table_text(&t, json_slice(m, "by"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 /* Appends the image's name: "repository:tag", or "repository@digest" if it has no tag. */
@@ -770,20 +716,14 @@ static void needs_cell(struct cli_table *t, const struct json *programs)
 {
     AUTO_BUF struct buf platforms = BUF_INIT(1024);
     double level = cli_json_num(programs, "x86_64_level");
-    struct str one;
 
-    JSON_EACH (p, json_list(programs, "platforms")) {
-        if (json_str(p, &one)) {
-            (void)buf_adds(&platforms, platforms.len > 0 ? " or " : "");
-            (void)buf_addstr(&platforms, one);
-        }
-    }
+    cli_text_join(&platforms, json_get(programs, "platforms"), " or ");
     if (platforms.len > 0) {
-        text_cell(t, buf_str(&platforms));
+        cli_table_text(t, buf_str(&platforms));
     } else if (level > 1) {
         cli_table_cellf(t, CLI_PLAIN, "x86-64-v%.0f", level);
     } else {
-        text_cell(t, json_slice(programs, "arch"));
+        cli_table_text(t, json_slice(programs, "arch"));
     }
 }
 
@@ -808,9 +748,9 @@ void cli_view_images(struct cli_view *v, const struct json *list)
     struct cli_table t;
     cli_table_init(&t, heads);
     JSON_EACH (image, images) {
-        text_cell(&t, json_slice(image, "repository"));
-        text_cell(&t, json_slice(image, "tag"));
-        text_cell(&t, str_slice(json_slice(image, "digest"), 0, 7 + 12));
+        cli_table_text(&t, json_slice(image, "repository"));
+        cli_table_text(&t, json_slice(image, "tag"));
+        cli_table_text(&t, str_slice(json_slice(image, "digest"), 0, 7 + 12));
         const struct json *layers = json_get(image, "layers");
         if (layers != NULL && layers->type == JSON_ARRAY) {
             cli_table_cellf(&t, CLI_PLAIN, "%zu", layers->count);
@@ -825,7 +765,7 @@ void cli_view_images(struct cli_view *v, const struct json *list)
         cli_table_cell(&t, CLI_PLAIN, kept ? STR("yes") : STR("-"));
         needs_cell(&t, json_get(image, "programs"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 /* ---- the status page ---- */
@@ -851,9 +791,9 @@ static void status_jobs(struct cli_view *v, const struct json *jobs)
     struct cli_table t;
     cli_table_init(&t, heads);
     JSON_EACH (job, jobs) {
-        text_cell(&t, json_slice(job, "name"));
+        cli_table_text(&t, json_slice(job, "name"));
         number_cell(&t, job, "revision");
-        text_cell(&t, json_slice(job, "image"));
+        cli_table_text(&t, json_slice(job, "image"));
         number_cell(&t, job, "queued");
         number_cell(&t, job, "running");
         number_cell(&t, job, "succeeded");
@@ -864,7 +804,7 @@ static void status_jobs(struct cli_view *v, const struct json *jobs)
                  last != NULL && last->type == JSON_OBJECT ? cli_json_time(last, "created_at")
                                                            : cli_json_time(job, "last_run"));
     }
-    finish(v, &t);
+    cli_table_finish(&t, v);
 }
 
 static void status_line(struct cli_view *v, const struct json *status)
@@ -875,19 +815,17 @@ static void status_line(struct cli_view *v, const struct json *status)
     double nodes = cli_json_num(cluster, "nodes");
     (void)buf_addf(v->out, "%scluster%s  %.0f node%s, version ", cli_colour_on(CLI_BOLD, v->colour),
                    cli_colour_off(v->colour), nodes, nodes == 1 ? "" : "s");
-    cli_text_safe(v->out, json_slice(cluster, "version"));
-    (void)buf_addf(v->out, "; %.0f queued, %.0f running, %.0f succeeded, %.0f failed",
-                   cli_json_num(runs, "queued"), cli_json_num(runs, "running"),
-                   cli_json_num(runs, "succeeded"), failures_of(runs));
+    cli_text_safef(v->out, "%s; %.0f queued, %.0f running, %.0f succeeded, %.0f failed",
+                   json_text(cluster, "version"), cli_json_num(runs, "queued"),
+                   cli_json_num(runs, "running"), cli_json_num(runs, "succeeded"),
+                   failures_of(runs));
     if (!cli_json_null(cluster, "tenant")) {
-        (void)buf_adds(v->out, " of the tenant ");
-        cli_text_safe(v->out, json_slice(cluster, "tenant"));
+        cli_text_safef(v->out, " of the tenant %s", json_text(cluster, "tenant"));
     } else {
         const double count = cli_json_null(cluster, "images") ? cli_json_num(images, "count")
                                                               : cli_json_num(cluster, "images");
-        (void)buf_addf(v->out, "; %.0f image%s, ", count, count == 1 ? "" : "s");
-        cli_text_bytes(v->out, cli_json_num(images, "bytes"));
-        (void)buf_adds(v->out, nodes > 1 ? " on all nodes" : "");
+        (void)buf_addf(v->out, "; %.0f image%s, %s%s", count, count == 1 ? "" : "s",
+                       CLI_BYTES_AT(images, "bytes"), nodes > 1 ? " on all nodes" : "");
     }
     (void)buf_addc(v->out, '\n');
 }

@@ -15,17 +15,10 @@ static void ratio_cell(struct cli_table *t, const struct json *ratio, bool is_re
 
 static void class_row(struct cli_table *t, const struct json *c, bool is_reference, bool priced)
 {
-    AUTO_BUF struct buf seconds = BUF_INIT(64);
-
     cli_table_cell(t, CLI_PLAIN, json_slice(c, "class"));
     cli_table_cell(t, CLI_BOLD, json_slice(c, "node"));
     cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(c, "nodes"));
-    if (cli_json_null(c, "cpu_seconds")) {
-        (void)buf_addc(&seconds, '-');
-    } else {
-        cli_text_seconds(&seconds, cli_json_num(c, "cpu_seconds"));
-    }
-    cli_table_cell(t, CLI_PLAIN, buf_str(&seconds));
+    cli_table_text(t, str_of(CLI_SECONDS(cli_json_measure(c, "cpu_seconds"))));
     ratio_cell(t, json_get(c, "cpu_ratio"), is_reference);
     if (!priced) {
         return;
@@ -74,8 +67,7 @@ void cli_view_advice(struct cli_view *v, const struct json *root)
     JSON_EACH (c, json_list(root, "classes")) {
         class_row(&t, c, str_eq(json_slice(c, "class"), json_slice(root, "reference")), priced);
     }
-    (void)cli_table_render(&t, v);
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
     sentences(v, json_list(root, "changes"));
     sentences(v, json_list(root, "oversized"));
     sentences(v, json_list(root, "notes"));
@@ -96,9 +88,8 @@ void cli_view_savings(struct cli_view *v, const struct json *savings)
         (void)buf_addf(v->out, "%.0f to %.0f %%; ", cli_json_num(savings, "low") * 100,
                        cli_json_num(savings, "high") * 100);
     }
-    cli_text_seconds(
-        v->out, cli_json_num(savings, "spread_cpu_seconds") - cli_json_num(savings, "cpu_seconds"));
-    (void)buf_adds(v->out, ") by the choice of processors, in ");
-    cli_data_count(v->out, cli_json_num(savings, "runs"));
-    (void)buf_addf(v->out, " runs of %.0f job%s\n", jobs, jobs == 1 ? "" : "s");
+    (void)buf_addf(v->out, "%s) by the choice of processors, in %s runs of %.0f job%s\n",
+                   CLI_SECONDS(cli_json_num(savings, "spread_cpu_seconds") -
+                               cli_json_num(savings, "cpu_seconds")),
+                   CLI_COUNT(cli_json_num(savings, "runs")), jobs, jobs == 1 ? "" : "s");
 }

@@ -19,13 +19,9 @@ static void print_problem(struct cli_view *v, const struct json *problem, size_t
     const int64_t at_us = cli_json_time(problem, "at");
 
     print_code(v, problem, width);
-    cli_text_safe(v->out, json_slice(problem, "detail"));
-    (void)buf_adds(v->out, ": ");
-    cli_text_safe(v->out, json_slice(problem, "help"));
+    cli_text_safef(v->out, "%s: %s", json_text(problem, "detail"), json_text(problem, "help"));
     if (at_us != 0 && v->now_us - at_us >= AGE_MIN_US) {
-        (void)buf_adds(v->out, "  (");
-        cli_text_age(v->out, v->now_us, at_us);
-        (void)buf_adds(v->out, " ago)");
+        (void)buf_addf(v->out, "  (%s ago)", CLI_AGE(v->now_us, at_us));
     }
     (void)buf_adds(v->out, json_flag(problem, "acknowledged") ? "  (acknowledged)\n" : "\n");
 }

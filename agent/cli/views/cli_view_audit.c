@@ -22,10 +22,9 @@ void cli_view_audit(struct cli_view *v, const struct json *list)
                 cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(m, "status"));
             } else {
                 const struct str text = json_slice(m, keys[i]);
-                cli_table_cell(&t, CLI_PLAIN, text.n != 0 ? text : STR("-"));
+                cli_table_text(&t, text);
             }
         }
     }
-    (void)cli_table_render(&t, v);
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
 }

@@ -5,20 +5,6 @@
 #include "agent/cli/cli_internal.h"
 #include "common/insist.h"
 
-void cli_data_count(struct buf *out, double n)
-{
-    const uint64_t all = n > 0 && n < 1e18 ? (uint64_t)n : 0;
-    uint64_t unit = 1;
-
-    while (all / unit >= 1000) {
-        unit *= 1000;
-    }
-    (void)buf_addf(out, "%u", (unsigned)(all / unit));
-    while ((unit /= 1000) != 0) {
-        (void)buf_addf(out, ",%03u", (unsigned)(all / unit % 1000));
-    }
-}
-
 void cli_data_offered(struct buf *out, const struct json *node)
 {
     const size_t from = out->len;
@@ -48,8 +34,7 @@ void cli_data_device(struct buf *out, const struct json *device)
     struct str name = { NULL, 0 };
 
     (void)json_str(json_first(device, "names"), &name);
-    (void)buf_addf(out, "%s=", json_text(device, "kind"));
-    (void)buf_addstr(out, name);
+    (void)buf_addf(out, "%s=%.*s", json_text(device, "kind"), STR_ARG(name));
 }
 
 void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str text), void *arg)

@@ -33,8 +33,7 @@ static void nodes_cell(struct cli_table *t, const struct json *const *rows, size
     enum { NAMED = 3 };
     AUTO_BUF struct buf b = BUF_INIT(4096);
     for (size_t i = 0; i < n && i < NAMED; i++) {
-        (void)buf_adds(&b, i > 0 ? ", " : "");
-        (void)buf_addstr(&b, json_slice(rows[i], "owner"));
+        (void)buf_addf(&b, "%s%s", i > 0 ? ", " : "", json_text(rows[i], "owner"));
     }
     if (n > NAMED) {
         (void)buf_addf(&b, " and %zu more", n - NAMED);
@@ -73,6 +72,5 @@ void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struc
         nodes_cell(&t, rows + i, same);
     }
     (void)buf_addc(v->out, '\n');
-    (void)cli_table_render(&t, v);
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
 }

@@ -147,23 +147,18 @@ static void add_expectation(struct buf *b, const struct json *root, const struct
     const struct times t = read_times(chosen);
     const double lead = rival != NULL ? rank_by_end(rival) - t.end : 0;
 
-    (void)buf_addf(b, " The run is expected to %s ", t.run_known ? "end" : "start");
-    (void)buf_adds(b, t.end > 0 ? "in " : "at once");
+    (void)buf_addf(b, " The run is expected to %s %s", t.run_known ? "end" : "start",
+                   t.end > 0 ? "in " : "at once");
     if (t.end > 0) {
-        cli_text_seconds(b, t.end);
+        (void)buf_adds(b, CLI_SECONDS(t.end));
     }
     if (lead > 0) {
-        (void)buf_adds(b, ", ");
-        cli_text_seconds(b, lead);
-        (void)buf_adds(b, " sooner than on ");
-        cli_text_safe(b, json_slice(rival, "node"));
-        (void)buf_adds(b, json_flag(rival, "local") ? ", the entry node" : "");
+        cli_text_safef(b, ", %s sooner than on %s%s", CLI_SECONDS(lead), json_text(rival, "node"),
+                       json_flag(rival, "local") ? ", the entry node" : "");
     } else if (lead < 0) {
         (void)buf_adds(b, ".\n");
-        cli_text_safe(b, json_slice(rival, "node"));
-        (void)buf_adds(b, " would be ");
-        cli_text_seconds(b, -lead);
-        (void)buf_addf(b, " sooner%s", find_objection(json_slice(root, "basis"), chosen, rival));
+        cli_text_safef(b, "%s would be %s sooner%s", json_text(rival, "node"), CLI_SECONDS(-lead),
+                       find_objection(json_slice(root, "basis"), chosen, rival));
     }
     (void)buf_adds(b, t.run_known ? "." : ".\nThe job's run time has not been measured yet.");
 }
@@ -211,8 +206,7 @@ static void add_least_wait(struct buf *b, const struct json *root)
         least = wait > 0 && wait < least ? wait : least;
     }
     if (!isinf(least)) {
-        (void)buf_adds(b, ": it is expected to start in ");
-        cli_text_seconds(b, least);
+        (void)buf_addf(b, ": it is expected to start in %s", CLI_SECONDS(least));
     }
 }
 
@@ -228,8 +222,7 @@ static void print_headline(struct cli_view *v, const struct json *root)
             add_expectation(&b, root, chosen);
         }
     } else if (json_slice(root, "detail").n != 0) {
-        (void)buf_adds(&b, "the run ");
-        cli_text_safe(&b, json_slice(root, "detail"));
+        cli_text_safef(&b, "the run %s", json_text(root, "detail"));
     } else if (cli_json_null(root, "possible")) {
         (void)buf_adds(&b, "the run is not placed yet");
     } else if (json_flag(root, "possible")) {
@@ -258,8 +251,8 @@ static void add_worker(struct buf *b, const struct json *worker)
         return;
     }
     const bool starts = !own || wait == cli_json_num(worker, "init_seconds");
-    (void)buf_addf(b, ", worker %s in %s", starts ? "starts" : "ready", own ? "" : "~");
-    cli_text_seconds(b, wait);
+    (void)buf_addf(b, ", worker %s in %s%s", starts ? "starts" : "ready", own ? "" : "~",
+                   CLI_SECONDS(wait));
 }
 
 /* Appends what makes RUN differ from the time in the job's profile, and what counts beside END. */
@@ -275,8 +268,7 @@ static void add_load_notes(struct buf *b, const struct json *c)
         (void)buf_addf(b, ", crowded x %.1f", cli_json_num(c, "crowding"));
     }
     if (delay > 0) {
-        (void)buf_adds(b, ", delays others by ");
-        cli_text_seconds(b, delay);
+        (void)buf_addf(b, ", delays others by %s", CLI_SECONDS(delay));
     }
     if (json_flag(c, "surplus")) {
         (void)buf_adds(b, ", surplus in its pool");
@@ -297,27 +289,20 @@ static void add_verdict_cell(struct cli_table *t, const struct json *c)
 
     cli_text_safe(&b, verdict);
     if (json_slice(c, "requirement").n > 0) {
-        (void)buf_adds(&b, " ");
-        cli_text_safe(&b, json_slice(c, "requirement"));
+        cli_text_safef(&b, " %s", json_text(c, "requirement"));
     }
     if (json_slice(c, "needs").n > 0) {
-        (void)buf_adds(&b, " (needs ");
-        cli_text_safe(&b, json_slice(c, "needs"));
-        (void)buf_adds(&b, ", has ");
-        cli_text_safe(&b, json_slice(c, "has"));
-        (void)buf_addc(&b, ')');
+        cli_text_safef(&b, " (needs %s, has %s)", json_text(c, "needs"), json_text(c, "has"));
     }
     if (json_slice(c, "detail").n > 0) {
-        (void)buf_adds(&b, ": ");
-        cli_text_safe(&b, json_slice(c, "detail"));
+        cli_text_safef(&b, ": %s", json_text(c, "detail"));
     }
     bool warm = false;
     if (json_bool(json_get(c, "caches_warm"), &warm)) {
         (void)buf_adds(&b, warm ? ", caches warm" : ", caches cold");
     }
     if (cli_json_num(c, "data_seconds") > 0) {
-        (void)buf_adds(&b, ", data costs ");
-        cli_text_seconds(&b, cli_json_num(c, "data_seconds"));
+        (void)buf_addf(&b, ", data costs %s", CLI_SECONDS_AT(c, "data_seconds"));
     }
     add_worker(&b, json_get(c, "worker"));
     if (!cli_json_null(c, "illegal_instruction_there")) {
@@ -336,15 +321,11 @@ static void add_verdict_cell(struct cli_table *t, const struct json *c)
 
 static void add_time_cell(struct cli_table *t, double seconds, bool known, bool guessed)
 {
-    AUTO_BUF struct buf b = BUF_INIT(64);
-
     if (known && seconds > 0) {
-        (void)buf_adds(&b, guessed ? "~" : "");
-        cli_text_seconds(&b, seconds);
+        cli_table_cellf(t, CLI_PLAIN, "%s%s", guessed ? "~" : "", CLI_SECONDS(seconds));
     } else {
-        (void)buf_adds(&b, known ? "0" : "-");
+        cli_table_text(t, known ? STR("0") : STR("-"));
     }
-    cli_table_cell(t, CLI_PLAIN, buf_str(&b));
 }
 
 static void add_time_cells(struct cli_table *t, const struct json *c)
@@ -388,8 +369,7 @@ static void print_candidates(struct cli_view *v, const struct json *root)
         add_verdict_cell(&t, c);
     }
     (void)buf_addc(v->out, '\n');
-    (void)cli_table_render(&t, v);
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
     if (cli_json_num(root, "candidates_omitted") > 0) {
         (void)buf_addf(v->out, "and %.0f more; 'agent explain --job JOB' compares all nodes\n",
                        cli_json_num(root, "candidates_omitted"));
@@ -412,8 +392,7 @@ static void print_image(struct cli_view *v, const struct json *root)
     }
     (void)buf_adds(v->out, "\nimage   ");
     if (needs.n > 0) {
-        (void)buf_adds(v->out, "needs ");
-        cli_text_safe(v->out, needs);
+        cli_text_safef(v->out, "needs %.*s", STR_ARG(needs));
         between = ", ";
     }
     if (without != NULL && without->type == JSON_ARRAY) {
@@ -421,16 +400,14 @@ static void print_image(struct cli_view *v, const struct json *root)
         between = "";
         JSON_EACH (i, without) {
             if (json_str(i, &name)) {
-                (void)buf_adds(v->out, between);
-                cli_text_safe(v->out, name);
+                cli_text_safef(v->out, "%s%.*s", between, STR_ARG(name));
                 between = ", ";
             }
         }
         between = ", ";
     }
     if (bytes > 0) {
-        (void)buf_adds(v->out, between);
-        cli_text_bytes(v->out, bytes);
+        (void)buf_addf(v->out, "%s%s", between, CLI_BYTES(bytes));
     }
 }
 
@@ -439,14 +416,12 @@ static void print_size(struct cli_view *v, const struct json *root)
     if (cli_json_null(root, "size_bytes")) {
         return;
     }
-    (void)buf_adds(v->out, "\nsize    ");
-    cli_text_bytes(v->out, cli_json_num(root, "size_bytes"));
+    (void)buf_addf(v->out, "\nsize    %s", CLI_BYTES_AT(root, "size_bytes"));
     if (json_flag(root, "size_is_usual")) {
         (void)buf_adds(v->out, ", the job's usual size");
     }
     if (json_count(root, "payload_bytes") != json_count(root, "size_bytes")) {
-        (void)buf_adds(v->out, ", with a payload of ");
-        cli_text_bytes(v->out, cli_json_num(root, "payload_bytes"));
+        (void)buf_addf(v->out, ", with a payload of %s", CLI_BYTES_AT(root, "payload_bytes"));
     }
 }
 

@@ -45,6 +45,5 @@ void cli_view_history(struct cli_view *v, const struct json *root)
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", slots);
         cli_table_cellf(&t, CLI_PLAIN, "%.0f %%", 100 * sum_of(b, "busy_seconds") / there);
     }
-    (void)cli_table_render(&t, v);
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
 }

@@ -1,29 +1,26 @@
 /* The table of `agent jobs`. */
+#include <stdio.h>
+
 #include "agent/cli/cli_internal.h"
 
-static void add_text_cell(struct cli_table *t, struct str s)
+static const char *format_cpus(double cpus, char dst[CLI_FIGURE_CAP])
 {
-    cli_table_cell(t, CLI_PLAIN, s.n > 0 ? s : STR("-"));
-}
-
-static void format_cpus(struct buf *out, double cpus)
-{
-    (void)buf_addf(out, cpus > 0 ? "%g" : "all", cpus);
+    (void)snprintf(dst, CLI_FIGURE_CAP, cpus > 0 ? "%g" : "all", cpus);
+    return dst;
 }
 
 /* Adds a limit that the document gives as text unchanged, and a number with its unit. */
 static void add_limit_cell(struct cli_table *t, const struct json *value,
-                           void (*format)(struct buf *out, double d))
+                           const char *(*format)(double d, char *dst))
 {
-    AUTO_BUF struct buf b = BUF_INIT(64);
+    char text[CLI_FIGURE_CAP];
     struct str s = STR("");
     double d = 0;
 
     if (!json_str(value, &s) && json_real(value, &d)) {
-        format(&b, d);
-        s = buf_str(&b);
+        s = str_of(format(d, text));
     }
-    add_text_cell(t, s);
+    cli_table_text(t, s);
 }
 
 /* Adds the beginning of the description's first line. */
@@ -54,24 +51,21 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
                                   "2TIMEOUT", ">CHANGED", description, NULL };
     cli_table_init(&t, heads);
     JSON_EACH (job, jobs) {
-        AUTO_BUF struct buf age = BUF_INIT(64);
-        add_text_cell(&t, json_slice(job, "name"));
+        cli_table_text(&t, json_slice(job, "name"));
         cli_table_cellf(&t, CLI_PLAIN, cli_json_null(job, "revision") ? "-" : "%.0f",
                         cli_json_num(job, "revision"));
-        add_text_cell(&t, json_slice(job, "image"));
+        cli_table_text(&t, json_slice(job, "image"));
         if (cli_json_null(job, "memory")) {
-            add_text_cell(&t, STR("learned"));
+            cli_table_text(&t, STR("learned"));
         } else {
             add_limit_cell(&t, json_get(job, "memory"), cli_text_bytes);
         }
         add_limit_cell(&t, json_get(job, "cpus"), format_cpus);
         add_limit_cell(&t, json_get(job, "timeout"), cli_text_seconds);
-        cli_text_age(&age, v->now_us, cli_json_time(job, "updated_at"));
-        add_text_cell(&t, buf_str(&age));
+        cli_table_text(&t, str_of(CLI_AGE(v->now_us, cli_json_time(job, "updated_at"))));
         if (description != NULL) {
             add_description_cell(&t, job);
         }
     }
-    (void)cli_table_render(&t, v);
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
 }

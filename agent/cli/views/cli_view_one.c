@@ -23,6 +23,31 @@ static void row_if(struct cli_view *v, const char *name, struct str text)
     }
 }
 
+__attribute__((format(printf, 3, 4))) static void rowf(struct cli_view *v, const char *name,
+                                                       const char *fmt, ...)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CLI_TABLE_MAX);
+    va_list ap;
+
+    va_start(ap, fmt);
+    (void)buf_vaddf(&text, fmt, ap);
+    va_end(ap);
+    row(v, name, buf_str(&text));
+}
+
+/* Prints a record in any output format but the table, like cli_no_table(). */
+static bool print_unless_table(struct cli_view *v, const struct json *record, const char *kind,
+                               const char *key)
+{
+    if (v->format == CLI_FORMAT_JSON) {
+        cli_view_json(v, record);
+    } else if (v->format != CLI_FORMAT_TABLE) {
+        cli_text_line(v->out, "%s%s", v->format == CLI_FORMAT_NAME ? kind : "",
+                      json_text(record, key));
+    }
+    return v->format != CLI_FORMAT_TABLE;
+}
+
 void cli_view_lines(struct cli_view *v, const char *name, struct str text)
 {
     text = str_trim(text);
@@ -102,16 +127,10 @@ static void row_json(struct cli_view *v, const char *name, const struct json *va
 /* Prints a time with its age: "2026-11-23T08:36:23.1Z (4m ago)". */
 static void row_time(struct cli_view *v, const char *name, const struct json *o, const char *key)
 {
-    int64_t us = cli_json_time(o, key);
-    if (us == 0) {
-        return;
+    const int64_t us = cli_json_time(o, key);
+    if (us != 0) {
+        rowf(v, name, "%s  (%s ago)", json_text(o, key), CLI_AGE(v->now_us, us));
     }
-    AUTO_BUF struct buf b = BUF_INIT(256);
-    (void)buf_addstr(&b, json_slice(o, key));
-    (void)buf_adds(&b, "  (");
-    cli_text_age(&b, v->now_us, us);
-    (void)buf_adds(&b, " ago)");
-    row(v, name, buf_str(&b));
 }
 
 /* Appends an array's elements, or an object's members as key=value, separated by `between`. */
@@ -127,8 +146,7 @@ static void words(struct buf *out, const struct json *list, const char *between)
         (void)buf_adds(out, first ? "" : between);
         first = false;
         if (list->type == JSON_OBJECT) {
-            (void)buf_addstr(out, item->key);
-            (void)buf_addc(out, '=');
+            (void)buf_addf(out, "%.*s=", STR_ARG(item->key));
         }
         if (json_str(item, &s)) {
             (void)buf_addstr(out, s);
@@ -170,8 +188,7 @@ static bool add_time(const struct json *run, const char *word, const char *key, 
     if (cli_json_null(run, key)) {
         return false;
     }
-    (void)buf_addf(b, "%s%s ", b->len > 0 ? ", " : "", word);
-    cli_text_seconds(b, cli_json_num(run, key));
+    (void)buf_addf(b, "%s%s %s", b->len > 0 ? ", " : "", word, CLI_SECONDS_AT(run, key));
     return true;
 }
 
@@ -181,9 +198,7 @@ static void add_times(const struct json *run, struct buf *b)
 
     (void)add_time(run, "queued", "queue_seconds", b);
     if (add_time(run, "set up", "start_seconds", b) && kind.n > 0) {
-        (void)buf_adds(b, " (");
-        cli_text_safe(b, kind);
-        (void)buf_addc(b, ')');
+        cli_text_safef(b, " (%.*s)", STR_ARG(kind));
     }
     (void)add_time(run, "ran", "run_seconds", b);
 }
@@ -205,19 +220,15 @@ static void add_cause(struct buf *b, const struct json *cause)
 static void run_data(struct cli_view *v, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
-    (void)buf_adds(&b, "payload ");
-    cli_text_bytes(&b, cli_json_num(run, "payload_bytes"));
+    (void)buf_addf(&b, "payload %s", CLI_BYTES_AT(run, "payload_bytes"));
     if (json_get(run, "size") != NULL) {
-        (void)buf_adds(&b, " for an input of ");
-        cli_text_bytes(&b, cli_json_num(run, "size"));
+        (void)buf_addf(&b, " for an input of %s", CLI_BYTES_AT(run, "size"));
     }
-    (void)buf_adds(&b, ", output ");
-    cli_text_bytes(&b, cli_json_num(run, "output_bytes"));
+    (void)buf_addf(&b, ", output %s", CLI_BYTES_AT(run, "output_bytes"));
     if (json_flag(run, "output_truncated")) {
         (void)buf_adds(&b, " (truncated)");
     }
-    (void)buf_adds(&b, ", log ");
-    cli_text_bytes(&b, cli_json_num(run, "log_bytes"));
+    (void)buf_addf(&b, ", log %s", CLI_BYTES_AT(run, "log_bytes"));
     row(v, "data", buf_str(&b));
 }
 
@@ -228,35 +239,24 @@ static bool is_on_disk(const struct json *run)
 
 static void run_disk(struct cli_view *v, const struct json *run)
 {
-    AUTO_BUF struct buf b = BUF_INIT(1024);
     const struct json *used = json_get(run, "resources");
     const double files = cli_json_num(used, "disk_peak_files");
     if (cli_json_num(used, "disk_peak_bytes") <= 0 && files <= 0) {
         return;
     }
-    (void)buf_adds(&b, "peak ");
-    cli_text_bytes(&b, cli_json_num(used, "disk_peak_bytes"));
-    (void)buf_adds(&b, " of ");
-    cli_text_bytes(&b, cli_json_num(json_get(run, "limits"), "disk_bytes"));
-    (void)buf_adds(&b, ", ");
-    cli_data_count(&b, files);
-    (void)buf_addf(&b, " file%s, %s", files == 1 ? "" : "s",
-                   is_on_disk(run) ? "on disk" : "in memory");
-    row(v, "disk", buf_str(&b));
+    rowf(v, "disk", "peak %s of %s, %s file%s, %s", CLI_BYTES_AT(used, "disk_peak_bytes"),
+         CLI_BYTES_AT(json_get(run, "limits"), "disk_bytes"), CLI_COUNT(files),
+         files == 1 ? "" : "s", is_on_disk(run) ? "on disk" : "in memory");
 }
 
 /* Prints the run's result files, and the caches and devices that it was given. */
 static void run_attachments(struct cli_view *v, const struct json *run)
 {
-    AUTO_BUF struct buf b = BUF_INIT(1024);
     const struct str caches = json_slice(run, "caches");
     const double count = cli_json_num(run, "files_count");
     if (count > 0) {
-        cli_data_count(&b, count);
-        (void)buf_addf(&b, " %s, ", count == 1 ? "entry" : "entries");
-        cli_text_bytes(&b, cli_json_num(run, "files_bytes"));
-        (void)buf_adds(&b, " as a tar file ('agent files' has them)");
-        row(v, "results", buf_str(&b));
+        rowf(v, "results", "%s %s, %s as a tar file ('agent files' has them)", CLI_COUNT(count),
+             count == 1 ? "entry" : "entries", CLI_BYTES_AT(run, "files_bytes"));
     }
     row_if(v, "caches",
            str_eqs(caches, "found")     ? STR("found from an earlier run")
@@ -268,13 +268,10 @@ static void run_attachments(struct cli_view *v, const struct json *run)
 
 static void run_due(struct cli_view *v, const struct json *run)
 {
-    AUTO_BUF struct buf b = BUF_INIT(256);
     const int64_t due_us = cli_run_due_us(run, v->now_us);
     if (due_us != 0) {
-        (void)buf_addf(&b, "%s  (in ", json_text(run, "retry_at"));
-        cli_text_age(&b, due_us, v->now_us);
-        (void)buf_addc(&b, ')');
-        row(v, "waits until", buf_str(&b));
+        rowf(v, "waits until", "%s  (in %s)", json_text(run, "retry_at"),
+             CLI_AGE(due_us, v->now_us));
     }
 }
 
@@ -284,41 +281,35 @@ static void run_limits(struct cli_view *v, const struct json *limits)
         return;
     }
     AUTO_BUF struct buf b = BUF_INIT(1024);
-    (void)buf_adds(&b, "memory ");
-    cli_text_bytes(&b, cli_json_num(limits, "memory_bytes"));
+    (void)buf_addf(&b, "memory %s", CLI_BYTES_AT(limits, "memory_bytes"));
     double cpus = cli_json_num(limits, "cpus");
     if (cpus > 0) {
         (void)buf_addf(&b, ", %g CPUs", cpus);
     } else {
         (void)buf_adds(&b, ", all CPUs");
     }
-    (void)buf_addf(&b, ", %.0f processes, disk ", cli_json_num(limits, "pids"));
-    cli_text_bytes(&b, cli_json_num(limits, "disk_bytes"));
+    (void)buf_addf(&b, ", %.0f processes, disk %s", cli_json_num(limits, "pids"),
+                   CLI_BYTES_AT(limits, "disk_bytes"));
     if (cli_json_num(limits, "shm_bytes") > 0) {
-        (void)buf_adds(&b, ", /dev/shm ");
-        cli_text_bytes(&b, cli_json_num(limits, "shm_bytes"));
+        (void)buf_addf(&b, ", /dev/shm %s", CLI_BYTES_AT(limits, "shm_bytes"));
     }
     /* A batch's record has the timeout 0, because only the batch's runs have a time limit. */
     if (cli_json_num(limits, "timeout_seconds") > 0) {
         (void)add_time(limits, "time", "timeout_seconds", &b);
     }
-    (void)buf_adds(&b, ", network ");
-    (void)buf_addstr(&b, json_slice(limits, "network"));
+    (void)buf_addf(&b, ", network %s", json_text(limits, "network"));
     row(v, "limits", buf_str(&b));
 }
 
 static void run_network(struct cli_view *v, const struct json *r)
 {
-    AUTO_BUF struct buf b = BUF_INIT(1024);
-    if (cli_json_num(r, "network_rx_packets") <= 0 && cli_json_num(r, "network_tx_packets") <= 0) {
-        return;
+    const double received = cli_json_num(r, "network_rx_packets");
+    const double sent = cli_json_num(r, "network_tx_packets");
+    if (received > 0 || sent > 0) {
+        rowf(v, "network", "received %s in %.0f packets, sent %s in %.0f",
+             CLI_BYTES_AT(r, "network_rx_bytes"), received, CLI_BYTES_AT(r, "network_tx_bytes"),
+             sent);
     }
-    (void)buf_adds(&b, "received ");
-    cli_text_bytes(&b, cli_json_num(r, "network_rx_bytes"));
-    (void)buf_addf(&b, " in %.0f packets, sent ", cli_json_num(r, "network_rx_packets"));
-    cli_text_bytes(&b, cli_json_num(r, "network_tx_bytes"));
-    (void)buf_addf(&b, " in %.0f", cli_json_num(r, "network_tx_packets"));
-    row(v, "network", buf_str(&b));
 }
 
 /* Prints the run's CPU cache use, its memory bandwidth, and the class of service (its share of that
@@ -331,19 +322,13 @@ static void run_cache(struct cli_view *v, const struct json *r)
         return;
     }
     if (!cli_json_null(r, "cache_max_bytes")) {
-        (void)buf_adds(&b, "mean ");
-        cli_text_bytes(&b, cli_json_num(r, "cache_mean_bytes"));
-        (void)buf_adds(&b, ", most ");
-        cli_text_bytes(&b, cli_json_num(r, "cache_max_bytes"));
-        (void)buf_adds(&b, ", ");
+        (void)buf_addf(&b, "mean %s, most %s, ", CLI_BYTES_AT(r, "cache_mean_bytes"),
+                       CLI_BYTES_AT(r, "cache_max_bytes"));
     }
     if (!cli_json_null(r, "memory_bandwidth_bytes")) {
-        (void)buf_adds(&b, "to and from memory ");
-        cli_text_bytes(&b, cli_json_num(r, "memory_bandwidth_bytes"));
-        (void)buf_adds(&b, ", ");
+        (void)buf_addf(&b, "to and from memory %s, ", CLI_BYTES_AT(r, "memory_bandwidth_bytes"));
     }
-    (void)buf_adds(&b, "class ");
-    cli_text_safe(&b, class);
+    cli_text_safef(&b, "class %.*s", STR_ARG(class));
     row(v, "cache", buf_str(&b));
 }
 
@@ -364,9 +349,7 @@ static void run_counts(struct cli_view *v, const struct json *r)
             (void)buf_addf(&b, "%s%.0f %s", b.len > 0 ? ", " : "", n, counts[i].what);
         }
     }
-    if (b.len > 0) {
-        row(v, "counted", buf_str(&b));
-    }
+    row_if(v, "counted", buf_str(&b));
 }
 
 /* Prints the limits that the run reached. */
@@ -384,9 +367,6 @@ static void run_hits(struct cli_view *v, const struct json *list)
     AUTO_BUF struct buf b = BUF_INIT(1024);
     struct str name;
 
-    if (list == NULL || list->type != JSON_ARRAY) {
-        return;
-    }
     JSON_EACH (item, list) {
         if (!json_str(item, &name)) {
             continue;
@@ -394,32 +374,24 @@ static void run_hits(struct cli_view *v, const struct json *list)
         for (size_t i = 0; i < ARRAY_LEN(words); i++) {
             name = str_eqs(name, words[i].name) ? str_of(words[i].text) : name;
         }
-        (void)buf_adds(&b, b.len != 0 ? ", " : "");
-        cli_text_safe(&b, name);
+        cli_text_safef(&b, "%s%.*s", b.len != 0 ? ", " : "", STR_ARG(name));
     }
     row_if(v, "limits hit", buf_str(&b));
 }
 
 static void run_refused(struct cli_view *v, const struct json *refused)
 {
-    AUTO_BUF struct buf b = BUF_INIT(1024);
-
     if (refused != NULL) {
         const double count = cli_json_num(refused, "count");
-        (void)buf_addf(&b, "%.0f connection%s, first to ", count, count == 1 ? "" : "s");
-        cli_text_safe(&b, json_slice(refused, "first"));
-        (void)buf_adds(&b, " (");
-        cli_text_safe(&b, json_slice(refused, "reason"));
-        (void)buf_addc(&b, ')');
-        row(v, "refused", buf_str(&b));
+        rowf(v, "refused", "%.0f connection%s, first to %s (%s)", count, count == 1 ? "" : "s",
+             json_text(refused, "first"), json_text(refused, "reason"));
     }
 }
 
 /* Appends "read 6 GiB in 5120 operations". The operations are left out if none were counted. */
 static void add_io(struct buf *b, const char *what, double bytes, double operations)
 {
-    (void)buf_adds(b, what);
-    cli_text_bytes(b, bytes);
+    (void)buf_addf(b, "%s%s", what, CLI_BYTES(bytes));
     if (operations > 0) {
         (void)buf_addf(b, " in %.0f operation%s", operations, operations > 1 ? "s" : "");
     }
@@ -439,20 +411,16 @@ static void run_io(struct cli_view *v, const struct json *r)
 /* Prints the time that the run lost to other runs, if that is a hundredth or more. */
 static void run_delay(struct cli_view *v, const struct json *run, const struct json *resources)
 {
-    AUTO_BUF struct buf b = BUF_INIT(1024);
     const double delayed_us = cli_json_num(resources, "delayed_us");
     const int64_t elapsed_us = cli_json_time(run, "ended_at") - cli_json_time(run, "started_at");
 
     if (elapsed_us <= 0 || delayed_us < 1000 || delayed_us * 100 < (double)elapsed_us) {
         return;
     }
-    (void)buf_adds(&b, "about ");
-    cli_text_seconds(&b, delayed_us / 1e6);
-    (void)buf_addf(&b, " waiting for a %s, %.0f%% of its time",
-                   cli_json_num(resources, "disk_delayed_us") > delayed_us / 2 ? "disk"
-                                                                               : "processor",
-                   delayed_us < (double)elapsed_us ? delayed_us * 100 / (double)elapsed_us : 100);
-    row(v, "slowed by", buf_str(&b));
+    const bool is_disk = cli_json_num(resources, "disk_delayed_us") > delayed_us / 2;
+    rowf(v, "slowed by", "about %s waiting for a %s, %.0f%% of its time",
+         CLI_SECONDS(delayed_us / 1e6), is_disk ? "disk" : "processor",
+         delayed_us < (double)elapsed_us ? delayed_us * 100 / (double)elapsed_us : 100);
 }
 
 static void run_resources(struct cli_view *v, const struct json *run)
@@ -462,40 +430,31 @@ static void run_resources(struct cli_view *v, const struct json *run)
         return;
     }
     AUTO_BUF struct buf b = BUF_INIT(1024);
-    cli_text_seconds(&b, cli_json_num(r, "cpu_seconds"));
+    (void)buf_adds(&b, CLI_SECONDS_AT(r, "cpu_seconds"));
     /* Show the split into user and system time only if it was measured. Records of release 0.3.0
      * have 0 for what was not. */
     if (cli_json_num(r, "cpu_user_seconds") + cli_json_num(r, "cpu_system_seconds") > 0) {
-        (void)buf_adds(&b, " (user ");
-        cli_text_seconds(&b, cli_json_num(r, "cpu_user_seconds"));
-        (void)buf_adds(&b, ", system ");
-        cli_text_seconds(&b, cli_json_num(r, "cpu_system_seconds"));
-        (void)buf_adds(&b, ")");
+        (void)buf_addf(&b, " (user %s, system %s)", CLI_SECONDS_AT(r, "cpu_user_seconds"),
+                       CLI_SECONDS_AT(r, "cpu_system_seconds"));
     }
     if (cli_json_num(r, "cpu_throttled_seconds") > 0) {
-        (void)buf_adds(&b, ", throttled ");
-        cli_text_seconds(&b, cli_json_num(r, "cpu_throttled_seconds"));
+        (void)buf_addf(&b, ", throttled %s", CLI_SECONDS_AT(r, "cpu_throttled_seconds"));
     }
-    run_hits(v, json_get(r, "limits_hit"));
+    run_hits(v, json_list(r, "limits_hit"));
     run_refused(v, json_get(r, "refused"));
     row(v, "cpu", buf_str(&b));
     run_delay(v, run, r);
 
     buf_reset(&b);
-    (void)buf_adds(&b, "peak ");
-    cli_text_bytes(
-        &b, cli_json_null(r, "memory_peak_bytes") ? -1 : cli_json_num(r, "memory_peak_bytes"));
+    (void)buf_addf(&b, "peak %s", CLI_BYTES(cli_json_measure(r, "memory_peak_bytes")));
     struct str source = json_slice(r, "memory_peak_source");
     if (source.n > 0 && !cli_json_null(r, "memory_peak_bytes")) {
-        (void)buf_adds(&b, " (");
-        (void)buf_addstr(&b, source);
-        (void)buf_addc(&b, ')');
+        (void)buf_addf(&b, " (%.*s)", STR_ARG(source));
     }
     const double samples = cli_json_num(r, "samples");
     if (samples > 0 && !cli_json_null(r, "memory_mean_bytes")) {
-        (void)buf_adds(&b, ", mean ");
-        cli_text_bytes(&b, cli_json_num(r, "memory_mean_bytes"));
-        (void)buf_addf(&b, " of %.0f sample%s", samples, samples > 1 ? "s" : "");
+        (void)buf_addf(&b, ", mean %s of %.0f sample%s", CLI_BYTES_AT(r, "memory_mean_bytes"),
+                       samples, samples > 1 ? "s" : "");
     }
     if (cli_json_num(r, "oom_kills") > 0) {
         (void)buf_addf(&b, ", %.0f out-of-memory kills", cli_json_num(r, "oom_kills"));
@@ -516,8 +475,7 @@ static void run_state(struct cli_view *v, const struct json *run)
     struct str reason = json_slice(run, "reason");
     cli_text_safe(&b, state);
     if (reason.n > 0) {
-        (void)buf_adds(&b, " (");
-        cli_text_safe(&b, reason);
+        cli_text_safef(&b, " (%.*s", STR_ARG(reason));
         if (!cli_json_null(run, "exit_code")) {
             (void)buf_addf(&b, ", exit code %.0f", cli_json_num(run, "exit_code"));
         }
@@ -545,7 +503,6 @@ static void run_attempts(struct cli_view *v, const struct json *attempts)
     (void)buf_addc(v->out, '\n');
     cli_table_init(&t, heads);
     JSON_EACH (a, attempts) {
-        AUTO_BUF struct buf b = BUF_INIT(256);
         struct str state = json_slice(a, "state");
         int64_t started = cli_json_time(a, "started_at");
         int64_t ended = cli_json_time(a, "ended_at");
@@ -557,56 +514,36 @@ static void run_attempts(struct cli_view *v, const struct json *attempts)
             cli_table_cell(&t, CLI_PLAIN, json_slice(a, "reason"));
         }
         cli_table_cell(&t, CLI_PLAIN, json_slice(a, "node"));
-        if (started != 0 && ended != 0) {
-            cli_text_seconds(&b, (double)(ended - started) / 1e6);
-        }
-        cli_table_cell(&t, CLI_PLAIN, buf_str(&b));
-        buf_reset(&b);
-        if (!cli_json_null(a, "cpu_seconds")) {
-            cli_text_seconds(&b, cli_json_num(a, "cpu_seconds"));
-        }
-        cli_table_cell(&t, CLI_PLAIN, buf_str(&b));
-        buf_reset(&b);
-        if (!cli_json_null(a, "memory_peak_bytes")) {
-            cli_text_bytes(&b, cli_json_num(a, "memory_peak_bytes"));
-        }
-        cli_table_cell(&t, CLI_PLAIN, buf_str(&b));
+        const char *time =
+            started != 0 && ended != 0 ? CLI_SECONDS((double)(ended - started) / 1e6) : "";
+        const char *cpu = cli_json_null(a, "cpu_seconds") ? "" : CLI_SECONDS_AT(a, "cpu_seconds");
+        const char *memory =
+            cli_json_null(a, "memory_peak_bytes") ? "" : CLI_BYTES_AT(a, "memory_peak_bytes");
+        cli_table_cell(&t, CLI_PLAIN, str_of(time));
+        cli_table_cell(&t, CLI_PLAIN, str_of(cpu));
+        cli_table_cell(&t, CLI_PLAIN, str_of(memory));
         cli_table_cell(&t, CLI_PLAIN, json_slice(a, "detail"));
     }
-    (void)cli_table_render(&t, v);
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_run(struct cli_view *v, const struct json *run)
 {
-    if (v->format == CLI_FORMAT_JSON) {
-        cli_view_json(v, run);
-        return;
-    }
-    struct str id = json_slice(run, "id");
-    if (v->format != CLI_FORMAT_TABLE) {
-        (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "run/" : "");
-        cli_text_safe(v->out, id);
-        (void)buf_addc(v->out, '\n');
+    if (print_unless_table(v, run, "run/", "id")) {
         return;
     }
     AUTO_BUF struct buf b = BUF_INIT(4096);
-    row(v, "run", id);
+    row(v, "run", json_slice(run, "id"));
     if (!cli_json_null(run, "job")) {
-        (void)buf_addstr(&b, json_slice(run, "job"));
-        (void)buf_addf(&b, " (revision %.0f)", cli_json_num(run, "revision"));
-        row(v, "job", buf_str(&b));
+        rowf(v, "job", "%s (revision %.0f)", json_text(run, "job"), cli_json_num(run, "revision"));
     }
     run_state(v, run);
     row_if(v, "waits for", json_slice(run, "waits_for"));
     row_if(v, "detail", json_slice(run, "detail"));
-    buf_reset(&b);
     (void)cli_run_progress(&b, run);
     row_if(v, "progress", buf_str(&b));
     if (json_count(run, "callbacks_given_up") != 0) {
-        buf_reset(&b);
-        (void)buf_addf(&b, "%.0f given up", cli_json_num(run, "callbacks_given_up"));
-        row(v, "call-backs", buf_str(&b));
+        rowf(v, "call-backs", "%.0f given up", cli_json_num(run, "callbacks_given_up"));
     }
     FIELDS_EACH (f, run_fields) {
         if (f->label != NULL) {
@@ -616,9 +553,8 @@ void cli_view_run(struct cli_view *v, const struct json *run)
     row_command(v, "command", json_get(run, "command"));
     buf_reset(&b);
     (void)buf_addstr(&b, json_slice(run, "node"));
-    (void)buf_addf(&b, "%sattempt %.0f, trigger ", b.len > 0 ? ", " : "",
-                   cli_json_num(run, "attempt"));
-    (void)buf_addstr(&b, json_slice(run, "trigger"));
+    (void)buf_addf(&b, "%sattempt %.0f, trigger %s", b.len > 0 ? ", " : "",
+                   cli_json_num(run, "attempt"), json_text(run, "trigger"));
     add_cause(&b, json_get(run, "cause"));
     row(v, "node", buf_str(&b));
     buf_reset(&b);
@@ -644,42 +580,29 @@ void cli_view_run(struct cli_view *v, const struct json *run)
 static void worker_use(struct cli_view *v, const struct json *worker)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
-    cli_data_count(&b, cli_json_num(worker, "runs"));
-    row(v, "runs", buf_str(&b));
+    row(v, "runs", str_of(CLI_COUNT(cli_json_num(worker, "runs"))));
     row_if(v, "busy with", json_slice(worker, "run"));
-    buf_reset(&b);
     (void)add_time(worker, "init", "init_seconds", &b);
     (void)add_time(worker, "CPU between runs", "idle_cpu_seconds", &b);
     row_if(v, "times", buf_str(&b));
     buf_reset(&b);
     if (cli_json_num(worker, "memory_bytes") > 0) {
-        cli_text_bytes(&b, cli_json_num(worker, "memory_bytes"));
-        (void)buf_adds(&b, ", ");
+        (void)buf_addf(&b, "%s, ", CLI_BYTES_AT(worker, "memory_bytes"));
     }
-    (void)buf_adds(&b, "limit ");
-    cli_text_bytes(&b, cli_json_num(worker, "memory_limit_bytes"));
+    (void)buf_addf(&b, "limit %s", CLI_BYTES_AT(worker, "memory_limit_bytes"));
     row(v, "memory", buf_str(&b));
 }
 
 void cli_view_worker(struct cli_view *v, const struct json *worker)
 {
-    if (v->format == CLI_FORMAT_JSON) {
-        cli_view_json(v, worker);
-        return;
-    }
-    if (v->format != CLI_FORMAT_TABLE) {
-        (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "worker/" : "");
-        cli_text_safe(v->out, json_slice(worker, "id"));
-        (void)buf_addc(v->out, '\n');
+    if (print_unless_table(v, worker, "worker/", "id")) {
         return;
     }
     AUTO_BUF struct buf b = BUF_INIT(4096);
     row(v, "worker", json_slice(worker, "id"));
-    (void)buf_addf(&b, "%s (revision %.0f)", json_text(worker, "job"),
-                   cli_json_num(worker, "revision"));
-    row(v, "job", buf_str(&b));
+    rowf(v, "job", "%s (revision %.0f)", json_text(worker, "job"),
+         cli_json_num(worker, "revision"));
     row_if(v, "key", json_slice(worker, "key"));
-    buf_reset(&b);
     cli_worker_state(&b, worker);
     row(v, "state", buf_str(&b));
     row_if(v, "detail", json_slice(worker, "detail"));
@@ -695,36 +618,24 @@ void cli_view_worker(struct cli_view *v, const struct json *worker)
  * member, or one given as text. */
 static bool job_number(struct cli_view *v, const char *name, const struct json *value)
 {
-    static const struct {
-        const char *name;
-        void (*add)(struct buf *out, double d);
-    } kinds[] = {
-        { "timeout", cli_text_seconds },
-        { "grace", cli_text_seconds },
-        { "queue_timeout", cli_text_seconds },
-        { "memory", cli_text_bytes },
-        { "disk", cli_text_bytes },
-        { "shm", cli_text_bytes },
-    };
-    AUTO_BUF struct buf b = BUF_INIT(64);
     double d = 0;
     if (!json_real(value, &d)) {
         return false;
     }
-    for (size_t i = 0; i < ARRAY_LEN(kinds); i++) {
-        if (strcmp(name, kinds[i].name) == 0) {
-            kinds[i].add(&b, d);
-        }
+    if (str_among(str_of(name), "timeout grace queue_timeout")) {
+        row(v, name, str_of(CLI_SECONDS(d)));
+    } else if (str_among(str_of(name), "memory disk shm")) {
+        row(v, name, str_of(CLI_BYTES(d)));
+    } else if (strcmp(name, "cpus") == 0 && d == 0) {
+        row(v, name, STR("all"));
+    } else {
+        return false;
     }
-    if (strcmp(name, "cpus") == 0 && d == 0) {
-        (void)buf_adds(&b, "all");
-    }
-    row_if(v, name, buf_str(&b));
-    return b.len > 0;
+    return true;
 }
 
 /* Prints a line for each element of a list such as "hooks": [{"name": …}, …]. */
-static void job_each(struct cli_view *v, const char *name, const struct json *list)
+static void row_each(struct cli_view *v, const char *name, const struct json *list)
 {
     JSON_EACH (item, list) {
         row_words(v, name, item, ", ");
@@ -769,13 +680,13 @@ static void job_member(struct cli_view *v, const struct json *job, const struct 
         JSON_EACH (kind, item) {
             AUTO_BUF struct buf safe = BUF_INIT(256);
             cli_text_safe(&safe, kind->key);
-            job_each(v, buf_cstr(&safe), kind);
+            row_each(v, buf_cstr(&safe), kind);
         }
     } else if (strcmp(name, "worker") == 0 && item->type == JSON_OBJECT) {
         job_worker(v, item);
     } else if (strcmp(name, "callbacks") == 0 ||
                (strcmp(name, "mounts") == 0 && item->type == JSON_ARRAY)) {
-        job_each(v, name, item);
+        row_each(v, name, item);
     } else if (item->type == JSON_OBJECT || item->type == JSON_ARRAY) {
         row_words(v, name, item, ", ");
     } else if (!job_number(v, name, item)) {
@@ -785,14 +696,7 @@ static void job_member(struct cli_view *v, const struct json *job, const struct 
 
 void cli_view_job(struct cli_view *v, const struct json *job)
 {
-    if (v->format == CLI_FORMAT_JSON) {
-        cli_view_json(v, job);
-        return;
-    }
-    if (v->format != CLI_FORMAT_TABLE) {
-        (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "job/" : "");
-        cli_text_safe(v->out, json_slice(job, "name"));
-        (void)buf_addc(v->out, '\n');
+    if (print_unless_table(v, job, "job/", "name")) {
         return;
     }
     row(v, "job", json_slice(job, "name"));
@@ -833,19 +737,11 @@ static void row_load(struct cli_view *v, const struct json *node)
 
 static void node_disk(struct cli_view *v, const struct json *disk)
 {
-    AUTO_BUF struct buf b = BUF_INIT(1024);
-    if (cli_json_num(disk, "bytes") <= 0) {
-        return;
+    if (cli_json_num(disk, "bytes") > 0) {
+        rowf(v, "disk", "%s, of which runs hold %s and caches %s (at most %s)",
+             CLI_BYTES_AT(disk, "bytes"), CLI_BYTES_AT(disk, "reserved_bytes"),
+             CLI_BYTES_AT(disk, "cache_bytes"), CLI_BYTES_AT(disk, "cache_limit_bytes"));
     }
-    cli_text_bytes(&b, cli_json_num(disk, "bytes"));
-    (void)buf_adds(&b, ", of which runs hold ");
-    cli_text_bytes(&b, cli_json_num(disk, "reserved_bytes"));
-    (void)buf_adds(&b, " and caches ");
-    cli_text_bytes(&b, cli_json_num(disk, "cache_bytes"));
-    (void)buf_adds(&b, " (at most ");
-    cli_text_bytes(&b, cli_json_num(disk, "cache_limit_bytes"));
-    (void)buf_addc(&b, ')');
-    row(v, "disk", buf_str(&b));
 }
 
 static void row_out(void *arg, struct str text)
@@ -879,14 +775,7 @@ static void node_data(struct cli_view *v, const struct json *node)
 
 void cli_view_node(struct cli_view *v, const struct json *node)
 {
-    if (v->format == CLI_FORMAT_JSON) {
-        cli_view_json(v, node);
-        return;
-    }
-    if (v->format != CLI_FORMAT_TABLE) {
-        (void)buf_adds(v->out, v->format == CLI_FORMAT_NAME ? "node/" : "");
-        cli_text_safe(v->out, json_slice(node, "name"));
-        (void)buf_addc(v->out, '\n');
+    if (print_unless_table(v, node, "node/", "name")) {
         return;
     }
     static const struct {
@@ -907,20 +796,11 @@ void cli_view_node(struct cli_view *v, const struct json *node)
         row_json(v, texts[i].name, json_get(node, texts[i].key));
     }
     row_json(v, "cgroup", json_get(node, "cgroup"));
-    AUTO_BUF struct buf b = BUF_INIT(4096);
-    (void)buf_addf(&b, "%.0f CPUs, ", cli_json_num(node, "cpus"));
-    cli_text_bytes(&b, cli_json_num(node, "memory_bytes"));
-    (void)buf_adds(&b, ", of which runs hold ");
-    cli_text_bytes(&b, cli_json_num(node, "memory_reserved_bytes"));
-    row(v, "size", buf_str(&b));
+    rowf(v, "size", "%.0f CPUs, %s, of which runs hold %s", cli_json_num(node, "cpus"),
+         CLI_BYTES_AT(node, "memory_bytes"), CLI_BYTES_AT(node, "memory_reserved_bytes"));
     row_load(v, node);
     row_words(v, "cpu", json_get(node, "cpu"), ", ");
-    const struct json *caches = json_get(node, "caches");
-    if (caches != NULL && caches->type == JSON_ARRAY) {
-        JSON_EACH (cache, caches) {
-            row_words(v, "cache", cache, ", ");
-        }
-    }
+    row_each(v, "cache", json_list(node, "caches"));
     node_data(v, node);
     row_words(v, "rdt", json_get(node, "rdt"), ", ");
     node_capabilities(v, node);
@@ -948,11 +828,9 @@ void cli_view_delivery(struct cli_view *v, const struct json *d)
     const char *name = "headers";
     if (headers != NULL && headers->type == JSON_OBJECT) {
         JSON_EACH (header, headers) {
-            AUTO_BUF struct buf line = BUF_INIT(1024 * 1024);
             struct str value = STR("");
             (void)json_str(header, &value);
-            (void)buf_addf(&line, "%.*s=%.*s", STR_ARG(header->key), STR_ARG(value));
-            row(v, name, buf_str(&line));
+            rowf(v, name, "%.*s=%.*s", STR_ARG(header->key), STR_ARG(value));
             name = "";
         }
     }

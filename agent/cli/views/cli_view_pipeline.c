@@ -144,23 +144,17 @@ void cli_pipeline_describe(struct buf *out, const struct json *pipeline)
 {
     const struct str detail = json_slice(pipeline, "detail");
 
-    (void)buf_adds(out, "pipeline ");
-    cli_text_safe(out, json_slice(pipeline, "id"));
-    (void)buf_addc(out, ' ');
-    cli_text_safe(out, json_slice(pipeline, "state"));
+    cli_text_safef(out, "pipeline %s %s", json_text(pipeline, "id"), json_text(pipeline, "state"));
     if (json_flag(pipeline, "cancel_asked") && !cli_run_ended(pipeline)) {
         (void)buf_adds(out, ", is being cancelled");
     } else if (detail.n != 0) {
-        (void)buf_adds(out, ": ");
-        cli_text_safe(out, detail);
+        cli_text_safef(out, ": %.*s", STR_ARG(detail));
     }
 }
 
 static void add_command(struct buf *out, const char *words, const struct json *of, const char *does)
 {
-    (void)buf_addf(out, "'agent %s ", words);
-    cli_text_safe(out, json_slice(of, "id"));
-    (void)buf_addf(out, "' %s\n", does);
+    cli_text_line(out, "'agent %s %s' %s", words, json_text(of, "id"), does);
 }
 
 /* Says what to do about a step whose input was not JSON. A retry of the pipeline would read the
@@ -192,15 +186,11 @@ void cli_pipeline_advise(struct buf *out, const struct json *pipeline)
         if (detail.n != 0 && !str_among(json_slice(step, "state"), "succeeded cancelled")) {
             cli_text_safe(out, json_slice(step, "job"));
             if (run == NULL) {
-                (void)buf_adds(out, " is ");
-                cli_text_safe(out, json_slice(step, "state"));
+                cli_text_safef(out, " is %s", json_text(step, "state"));
             }
-            (void)buf_adds(out, ": ");
-            cli_text_safe(out, detail);
+            cli_text_safef(out, ": %.*s", STR_ARG(detail));
             if (str_eqs(detail, "its trigger was paused")) {
-                (void)buf_adds(out, " ('agent trigger resume ");
-                cli_text_safe(out, json_slice(step, "job"));
-                (void)buf_adds(out, "')");
+                cli_text_safef(out, " ('agent trigger resume %s')", json_text(step, "job"));
             }
             (void)buf_addc(out, '\n');
         }
@@ -226,15 +216,14 @@ static double add_active_step(struct buf *out, const struct json *run)
     const double done = cli_json_num(cli_batch_counts(run), "succeeded");
     const double all = cli_json_num(json_get(run, "batch"), "count");
 
-    (void)buf_adds(out, out->len != 0 ? ", " : ": ");
-    cli_text_safe(out, json_slice(run, "job"));
+    cli_text_safef(out, "%s%s", out->len != 0 ? ", " : ": ", json_text(run, "job"));
     if (all > 0) {
         (void)buf_addf(out, " %.0f of %.0f", done, all);
         return done / all;
     }
     const bool is_running = str_eqs(json_slice(run, "state"), "running");
-    (void)buf_adds(out, is_running ? " on " : " ");
-    cli_text_safe(out, json_slice(run, is_running ? "node" : "state"));
+    cli_text_safef(out, "%s%s", is_running ? " on " : " ",
+                   json_text(run, is_running ? "node" : "state"));
     return cli_json_num(json_get(run, "progress"), "percent") / 100;
 }
 
@@ -255,8 +244,8 @@ unsigned cli_pipeline_add_progress(struct buf *out, const struct json *pipeline,
             parts += part > 0 && part <= 1 ? part : 0;
         }
     }
-    (void)buf_addf(out, "%u of %u steps, ", ended, all);
-    cli_text_age(out, now_us, cli_json_time(pipeline, "created_at"));
+    (void)buf_addf(out, "%u of %u steps, %s", ended, all,
+                   CLI_AGE(now_us, cli_json_time(pipeline, "created_at")));
     /* A line that wraps cannot be redrawn. */
     const bool is_long = out->len + active.len > PROGRESS_WIDTH;
     const size_t shown = is_long ? PROGRESS_WIDTH - 3 - out->len : active.len;

@@ -24,17 +24,11 @@ void cli_view_pools(struct cli_view *v, const struct json *root)
     static const char *const keys[] = { "machines", "wanted", "ordered", "maximum", NULL };
     struct cli_table t;
 
-    if (v->format == CLI_FORMAT_JSON) {
-        cli_view_json(v, root);
+    if (cli_no_table(v, root, json_list(root, "pools"), NULL, "name")) {
         return;
     }
     cli_table_init(&t, heads);
     for (const struct json *p = json_first(root, "pools"); p != NULL; p = p->next) {
-        if (v->format != CLI_FORMAT_TABLE) {
-            cli_text_safe(v->out, json_slice(p, "name"));
-            (void)buf_addc(v->out, '\n');
-            continue;
-        }
         cli_table_cell(&t, CLI_BOLD, json_slice(p, "name"));
         for (size_t i = 0; keys[i] != NULL; i++) {
             cli_table_cellf(&t, CLI_PLAIN, "%llu", (unsigned long long)json_count(p, keys[i]));
@@ -42,10 +36,10 @@ void cli_view_pools(struct cli_view *v, const struct json *root)
         cli_table_cell(&t, str_eqs(json_slice(p, "reason"), "late") ? CLI_YELLOW : CLI_PLAIN,
                        json_slice(p, "why"));
     }
-    if (v->format == CLI_FORMAT_TABLE && json_first(root, "pools") == NULL) {
+    if (json_first(root, "pools") == NULL) {
         (void)buf_adds(v->out, "no pools: give nodes the label pool=NAME, or run "
                                "'agent scale NAME --max N'\n");
-    } else if (v->format == CLI_FORMAT_TABLE) {
+    } else {
         (void)cli_table_render(&t, v);
         print_remarks(v, root);
     }

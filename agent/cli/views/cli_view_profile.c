@@ -9,62 +9,26 @@ enum { NAMES_WIDTH = 20 };
 /* Times within this factor count as equal, as in the dashboard (agent/ui/learned.js). */
 static const double equal_within = 1.15;
 
-static void seconds_cell(struct cli_table *t, const struct json *o, const char *key)
-{
-    AUTO_BUF struct buf b = BUF_INIT(64);
-
-    if (cli_json_null(o, key)) {
-        (void)buf_addc(&b, '-');
-    } else {
-        cli_text_seconds(&b, cli_json_num(o, key));
-    }
-    cli_table_cell(t, CLI_PLAIN, buf_str(&b));
-}
-
-static void bytes_cell(struct cli_table *t, const struct json *o, const char *key)
-{
-    AUTO_BUF struct buf b = BUF_INIT(64);
-
-    cli_text_bytes(&b, cli_json_num(o, key));
-    cli_table_cell(t, CLI_PLAIN, buf_str(&b));
-}
-
-static void render(struct cli_view *v, struct cli_table *t)
-{
-    (void)cli_table_render(t, v);
-    cli_table_release(t);
-}
-
 void cli_view_profiles(struct cli_view *v, const struct json *root)
 {
     static const char *const heads[] = { "JOB",     ">REVISION", ">RUNS",      ">MEAN CPU",
                                          ">MEMORY", ">LIMIT",    ">OOM KILLS", NULL };
     struct cli_table t;
 
-    if (v->format == CLI_FORMAT_JSON) {
-        cli_view_json(v, root);
+    if (cli_no_table(v, root, json_list(root, "profiles"), NULL, "job")) {
         return;
     }
     cli_table_init(&t, heads);
     JSON_EACH (p, json_list(root, "profiles")) {
-        if (v->format != CLI_FORMAT_TABLE) {
-            cli_text_safe(v->out, json_slice(p, "job"));
-            (void)buf_addc(v->out, '\n');
-            continue;
-        }
         cli_table_cell(&t, CLI_BOLD, json_slice(p, "job"));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(p, "revision"));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(p, "runs"));
-        seconds_cell(&t, p, "cpu_seconds");
-        bytes_cell(&t, p, "memory_p99_bytes");
-        bytes_cell(&t, p, "memory_limit_bytes");
+        cli_table_text(&t, str_of(CLI_SECONDS(cli_json_measure(p, "cpu_seconds"))));
+        cli_table_text(&t, str_of(CLI_BYTES_AT(p, "memory_p99_bytes")));
+        cli_table_text(&t, str_of(CLI_BYTES_AT(p, "memory_limit_bytes")));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(p, "oom_kills"));
     }
-    if (v->format == CLI_FORMAT_TABLE) {
-        render(v, &t);
-    } else {
-        cli_table_release(&t);
-    }
+    cli_table_finish(&t, v);
 }
 
 /* Appends the nodes of a class that ran the job, "a, b and 7 more"; the caller escapes the text.
@@ -101,9 +65,8 @@ static void failures(struct cli_view *v, const struct json *root)
         }
         AUTO_BUF struct buf name = BUF_INIT(512);
         add_node_names(&name, c, failed >= 0.5);
-        (void)buf_adds(v->out, "failed  on ");
-        cli_text_safe(v->out, buf_str(&name));
-        (void)buf_addf(v->out, ": %.0f of the recent attempts", failed);
+        cli_text_safef(v->out, "failed  on %s: %.0f of the recent attempts", buf_cstr(&name),
+                       failed);
         if (illegal != 0) {
             (void)buf_addf(v->out, "; %.0f illegal instruction%s", illegal,
                            illegal == 1 ? "" : "s");
@@ -119,14 +82,13 @@ static void slower_image(struct cli_view *v, const struct json *slower)
     if (ratio == NULL) {
         return;
     }
-    (void)buf_adds(v->out, "slower  image ");
-    cli_text_safe(v->out, json_slice(slower, "image"));
+    cli_text_safef(v->out, "slower  image %s", json_text(slower, "image"));
     (void)buf_addf(v->out, " takes %.2f times as long (%.2f to %.2f)\n        as image ",
                    cli_json_num(ratio, "value"), cli_json_num(ratio, "low"),
                    cli_json_num(ratio, "high"));
-    cli_text_safe(v->out, json_slice(slower, "previous_image"));
-    (void)buf_addf(v->out, " at equal size, by %.0f and %.0f runs\n", cli_json_num(slower, "runs"),
-                   cli_json_num(slower, "previous_runs"));
+    cli_text_line(v->out, "%s at equal size, by %.0f and %.0f runs",
+                  json_text(slower, "previous_image"), cli_json_num(slower, "runs"),
+                  cli_json_num(slower, "previous_runs"));
 }
 
 /* Only a node of the cluster supplies a class's brand. */
@@ -181,18 +143,16 @@ static void print_title(struct cli_view *v, const struct json *root)
         runs += cli_json_num(c, "revision_runs");
         earlier += cli_json_num(c, "earlier_runs");
     }
-    cli_text_safe(&b, json_slice(root, "job"));
-    (void)buf_addf(&b, ", revision %.0f: %.0f run%s", cli_json_num(root, "revision"), runs,
-                   runs == 1 ? "" : "s");
+    cli_text_safef(&b, "%s, revision %.0f: %.0f run%s", json_text(root, "job"),
+                   cli_json_num(root, "revision"), runs, runs == 1 ? "" : "s");
     if (earlier > 0) {
         (void)buf_addf(&b, " (+%.0f of earlier revisions)", earlier);
     }
     if (cli_json_num(root, "runs") > runs) {
         (void)buf_addf(&b, ", and %.0f without a measured time", cli_json_num(root, "runs") - runs);
     }
-    (void)buf_adds(&b, "\nTIME is for its usual size of ");
-    cli_text_bytes(&b, cli_json_num(root, "usual_size_bytes"));
-    (void)buf_adds(&b, ", on an idle node.");
+    (void)buf_addf(&b, "\nTIME is for its usual size of %s, on an idle node.",
+                   CLI_BYTES_AT(root, "usual_size_bytes"));
     cli_text_paragraph(v->out, buf_cstr(&b), v->width);
     (void)buf_addc(v->out, '\n');
 }
@@ -204,7 +164,7 @@ static void add_class_row(struct cli_table *t, const struct json *class_, struct
 
     add_node_names(&names, class_, false);
     cli_table_cell(t, CLI_BOLD, buf_str(&names));
-    seconds_cell(t, class_, "seconds");
+    cli_table_text(t, str_of(CLI_SECONDS(cli_json_measure(class_, "seconds"))));
     cli_table_cell(t, CLI_PLAIN, comparison);
     if (earlier > 0) {
         cli_table_cellf(t, CLI_PLAIN, "%.0f (+%.0f)", cli_json_num(class_, "revision_runs"),
@@ -239,13 +199,12 @@ static void print_classes(struct cli_view *v, const struct json *classes)
         }
         add_class_row(&t, c, buf_str(&comparison));
     }
-    render(v, &t);
+    cli_table_finish(&t, v);
 }
 
 static void add_bytes(struct buf *b, const char *name, const struct json *o, const char *key)
 {
-    (void)buf_adds(b, name);
-    cli_text_bytes(b, cli_json_num(o, key));
+    (void)buf_addf(b, "%s%s", name, CLI_BYTES_AT(o, key));
 }
 
 /* Prints the job's resource use and the limits that follow from it: "asked 512 MiB, uses p99 190
@@ -267,9 +226,8 @@ static void limits(struct cli_view *v, const struct json *root)
     add_bytes(v->out, ", p99 ", m, "p99_bytes");
     (void)buf_addf(v->out, "\n        %.0f out-of-memory kills\n", cli_json_num(m, "oom_kills"));
     add_bytes(v->out, "limit   ", l, "memory_bytes");
-    (void)buf_adds(v->out, " (");
-    cli_text_safe(v->out, json_slice(l, "basis"));
-    (void)buf_addf(v->out, ", margin %.0f %%)", cli_json_num(l, "memory_margin") * 100);
+    cli_text_safef(v->out, " (%s, margin %.0f %%)", json_text(l, "basis"),
+                   cli_json_num(l, "memory_margin") * 100);
     if (asked > 0) {
         add_bytes(v->out, "; learned ", l, "memory_learned_bytes");
         add_bytes(v->out, ", counted as ", l, "memory_reserved_bytes");
@@ -282,8 +240,7 @@ static void limits(struct cli_view *v, const struct json *root)
     if (!cli_json_null(l, "disk_learned_bytes")) {
         add_bytes(v->out, "\ndisk    learned ", l, "disk_learned_bytes");
     }
-    (void)buf_adds(v->out, "\ncpu     mean ");
-    cli_text_seconds(v->out, cli_json_num(json_get(root, "cpu"), "seconds"));
+    (void)buf_addf(v->out, "\ncpu     mean %s", CLI_SECONDS_AT(json_get(root, "cpu"), "seconds"));
     (void)buf_addf(v->out, " over all sizes and nodes\n        p95 of %.2f processors\n",
                    cli_json_num(json_get(root, "cpu"), "cores_p95"));
     const struct json *io = json_get(root, "io");
@@ -320,11 +277,11 @@ static void keys(struct cli_view *v, const struct json *root)
     JSON_EACH (k, json_list(root, "keys")) {
         cli_table_cell(&t, CLI_BOLD, json_slice(k, "key"));
         cli_table_cellf(&t, CLI_PLAIN, "%.0f", cli_json_num(k, "runs"));
-        seconds_cell(&t, k, "cpu_seconds");
-        bytes_cell(&t, k, "memory_p99_bytes");
-        bytes_cell(&t, k, "memory_limit_bytes");
+        cli_table_text(&t, str_of(CLI_SECONDS(cli_json_measure(k, "cpu_seconds"))));
+        cli_table_text(&t, str_of(CLI_BYTES_AT(k, "memory_p99_bytes")));
+        cli_table_text(&t, str_of(CLI_BYTES_AT(k, "memory_limit_bytes")));
     }
-    render(v, &t);
+    cli_table_finish(&t, v);
 }
 
 void cli_view_profile(struct cli_view *v, const struct json *root)

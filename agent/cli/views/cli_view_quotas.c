@@ -4,11 +4,9 @@
 
 static void amount(struct buf *out, const struct json *o, const char *key)
 {
-    if (str_ends(str_of(key), "_bytes")) {
-        cli_text_bytes(out, cli_json_num(o, key));
-    } else {
-        cli_data_count(out, cli_json_num(o, key));
-    }
+    const double n = cli_json_num(o, key);
+
+    (void)buf_adds(out, str_ends(str_of(key), "_bytes") ? CLI_BYTES(n) : CLI_COUNT(n));
 }
 
 /* Adds a cell such as "3 of 10", or only the amount used if there is no limit. */
@@ -33,24 +31,15 @@ void cli_view_quotas(struct cli_view *v, const struct json *root)
     static const char *const keys[] = { "runs", "queued", "memory_bytes", "disk_bytes" };
     struct cli_table t;
 
-    if (v->format == CLI_FORMAT_JSON) {
-        cli_view_json(v, root);
+    if (cli_no_table(v, root, json_list(root, "quotas"), NULL, "prefix")) {
         return;
     }
     cli_table_init(&t, heads);
     for (const struct json *q = json_first(root, "quotas"); q != NULL; q = q->next) {
-        if (v->format != CLI_FORMAT_TABLE) {
-            cli_text_safe(v->out, json_slice(q, "prefix"));
-            (void)buf_addc(v->out, '\n');
-            continue;
-        }
         cli_table_cell(&t, CLI_BOLD, json_slice(q, "prefix"));
         for (size_t i = 0; i < ARRAY_LEN(keys); i++) {
             limit_cell(&t, q, keys[i]);
         }
     }
-    if (v->format == CLI_FORMAT_TABLE) {
-        (void)cli_table_render(&t, v);
-    }
-    cli_table_release(&t);
+    cli_table_finish(&t, v);
 }

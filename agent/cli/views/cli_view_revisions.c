@@ -3,19 +3,16 @@
 
 static void add_row(const struct cli_view *v, struct cli_table *t, const struct json *job)
 {
-    AUTO_BUF struct buf age = BUF_INIT(64);
     AUTO_BUF struct buf fields = BUF_INIT(4096);
-    const struct str author = json_slice(job, "applied_by");
 
-    cli_text_age(&age, v->now_us, cli_json_time(job, "updated_at"));
     if (job->next != NULL) {
         cli_documents_name_changes(&fields, job->next, job);
     }
     cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(job, "revision"));
-    cli_table_cell(t, CLI_PLAIN, buf_str(&age));
-    cli_table_cell(t, CLI_PLAIN, author.n != 0 ? author : STR("-"));
+    cli_table_text(t, str_of(CLI_AGE(v->now_us, cli_json_time(job, "updated_at"))));
+    cli_table_text(t, json_slice(job, "applied_by"));
     cli_table_cell(t, CLI_PLAIN, json_slice(job, "image"));
-    cli_table_cell(t, CLI_PLAIN, fields.len != 0 ? buf_str(&fields) : STR("-"));
+    cli_table_text(t, buf_str(&fields));
 }
 
 static void end_json(struct json_w *w)
@@ -47,8 +44,7 @@ void cli_view_revisions(struct cli_view *v, const struct json *array, size_t lim
         for (; job != end; job = job->next) {
             add_row(v, &t, job);
         }
-        (void)cli_table_render(&t, v);
-        cli_table_release(&t);
+        cli_table_finish(&t, v);
     } else {
         for (; job != end; job = job->next) {
             (void)buf_addf(v->out, "%.0f\n", cli_json_num(job, "revision"));
@@ -82,8 +78,7 @@ void cli_view_rollback(struct cli_view *v, const struct json *before, const stru
         cli_view_json(v, answer);
         return;
     }
-    (void)buf_adds(v->out, "job/");
-    cli_text_safe(v->out, json_slice(job, "name"));
+    cli_text_safef(v->out, "job/%s", json_text(job, "name"));
     if (v->format != CLI_FORMAT_TABLE) {
         (void)buf_addc(v->out, '\n');
     } else if (json_flag(answer, "changed")) {

@@ -24,16 +24,12 @@ static double rate(const struct json *before, const struct json *last, const cha
 static void bytes_cell(struct cli_table *t, const struct json *last, const char *key, double bytes,
                        const char *per)
 {
-    AUTO_BUF struct buf b = BUF_INIT(64);
-
     if (last == NULL || cli_json_null(last, key)) {
         /* not measured yet, or that node cannot measure it */
         cli_table_cell(t, CLI_PLAIN, STR("-"));
         return;
     }
-    cli_text_bytes(&b, bytes);
-    (void)buf_adds(&b, per);
-    cli_table_cell(t, CLI_PLAIN, buf_str(&b));
+    cli_table_cellf(t, CLI_PLAIN, "%s%s", CLI_BYTES(bytes), per);
 }
 
 void cli_view_top_row(struct cli_table *t, const struct json *run, const struct json *samples)
