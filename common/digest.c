@@ -111,7 +111,7 @@ int digest_cmp(const struct digest *a, const struct digest *b)
     return memcmp(a->b, b->b, digest_len(a->algo));
 }
 
-int digest_ctx_new(enum digest_algo algo, struct digest_ctx **ret)
+struct digest_ctx *digest_ctx_try_new(enum digest_algo algo)
 {
     REQUIRE(digest_len(algo) != 0);
     struct digest_ctx *c = mem_zalloc(sizeof *c);
@@ -119,11 +119,17 @@ int digest_ctx_new(enum digest_algo algo, struct digest_ctx **ret)
     c->md = EVP_MD_fetch(NULL, digest_algo_name(algo), NULL);
     c->ctx = EVP_MD_CTX_new();
     if (c->md == NULL || c->ctx == NULL || EVP_DigestInit_ex2(c->ctx, c->md, NULL) != 1) {
-        digest_ctx_free(c);
-        return -ENOMEM;
+        return digest_ctx_free(c);
     }
-    *ret = c;
-    return 0;
+    return c;
+}
+
+struct digest_ctx *digest_ctx_new(enum digest_algo algo)
+{
+    struct digest_ctx *c = digest_ctx_try_new(algo);
+
+    INSIST(c != NULL);
+    return c;
 }
 
 struct digest_ctx *digest_ctx_free(struct digest_ctx *c)
@@ -163,9 +169,7 @@ int digest_of(enum digest_algo algo, const void *p, size_t n, struct digest *ret
 {
     REQUIRE(digest_len(algo) != 0);
     struct digest d = { .algo = algo };
-    if (EVP_Q_digest(NULL, digest_algo_name(algo), NULL, n != 0 ? p : "", n, d.b, NULL) != 1) {
-        return -ENOMEM;
-    }
+    INSIST(EVP_Q_digest(NULL, digest_algo_name(algo), NULL, n != 0 ? p : "", n, d.b, NULL) == 1);
     *ret = d;
     return 0;
 }

@@ -44,8 +44,10 @@ int digest_cmp(const struct digest *a, const struct digest *b); /* a total order
 
 struct digest_ctx;
 
-/* A context that is ready for its first message. -ENOMEM. */
-int digest_ctx_new(enum digest_algo algo, struct digest_ctx **ret);
+/* A context that is ready for its first message. Like mem_alloc(), hashing never fails. */
+struct digest_ctx *digest_ctx_new(enum digest_algo algo);
+/* NULL if OpenSSL lacks memory. Only for the unpacker of layers, as mem_try_alloc() is. */
+struct digest_ctx *digest_ctx_try_new(enum digest_algo algo);
 struct digest_ctx *digest_ctx_free(struct digest_ctx *c); /* NULL is fine; returns NULL */
 /* Forgets what was fed. */
 void digest_ctx_reset(struct digest_ctx *c);
@@ -53,7 +55,7 @@ void digest_ctx_update(struct digest_ctx *c, const void *p, size_t n);
 /* The digest of all that was fed since the last reset; the context is then reset. */
 void digest_ctx_final(struct digest_ctx *c, struct digest *ret);
 
-/* One-shot. -ENOMEM. */
+/* One-shot. Returns 0. */
 int digest_of(enum digest_algo algo, const void *p, size_t n, struct digest *ret);
 
 /* HMAC (RFC 2104) over the pieces put together; for signatures that others make. SHA-1 is there for

@@ -380,8 +380,8 @@ static bool meets_conditions(const struct jwt *t, const struct login_rule *rule)
     return true;
 }
 
-int login_name_caller(const struct login_issuer *issuer, const struct jwt *t,
-                      char dst[TOKEN_NAME_CAP])
+void login_name_caller(const struct login_issuer *issuer, const struct jwt *t,
+                       char dst[TOKEN_NAME_CAP])
 {
     enum { HASH_BYTES = 6, KEPT_MAX = TOKEN_NAME_CAP - 2 - 2 * HASH_BYTES };
     struct str name = STR("");
@@ -402,15 +402,12 @@ int login_name_caller(const struct login_issuer *issuer, const struct jwt *t,
         }
     }
     if (!is_changed) {
-        return 0;
+        return;
     }
-    const int rc = digest_of(DIGEST_SHA256, name.p, name.n, &hash);
-    if (rc == 0) {
-        char *end = dst + (len < KEPT_MAX ? len : KEPT_MAX);
-        *end = '~';
-        str_hex(end + 1, hash.b, HASH_BYTES);
-    }
-    return rc;
+    (void)digest_of(DIGEST_SHA256, name.p, name.n, &hash);
+    char *end = dst + (len < KEPT_MAX ? len : KEPT_MAX);
+    *end = '~';
+    str_hex(end + 1, hash.b, HASH_BYTES);
 }
 
 int login_grant_rights(const char *rules, const struct login_issuer *issuer, const struct jwt *t,
@@ -420,9 +417,7 @@ int login_grant_rights(const char *rules, const struct login_issuer *issuer, con
     char summary[TOKEN_NAME_CAP + TOKEN_PREFIX_CAP + 16];
     struct str rest = str_of(rules);
 
-    if (login_name_caller(issuer, t, rights.name) != 0) {
-        return err_set(e, -ENOMEM, "cannot read the JWT");
-    }
+    login_name_caller(issuer, t, rights.name);
     for (struct login_rule rule; login_next_rule(&rest, &rule);) {
         if (!str_eq(rule.issuer, issuer->name) || !meets_conditions(t, &rule)) {
             continue;
@@ -432,9 +427,7 @@ int login_grant_rights(const char *rules, const struct login_issuer *issuer, con
         (void)str_copy(rights.prefix, sizeof rights.prefix, rule.tenant);
         (void)snprintf(summary, sizeof summary, "%s %u %s", rights.name, rights.scopes,
                        rights.prefix);
-        if (token_hash(str_of(summary), rights.hash) != 0) {
-            return err_set(e, -ENOMEM, "cannot read the JWT");
-        }
+        token_hash(str_of(summary), rights.hash);
         *ret = rights;
         return 0;
     }

@@ -63,19 +63,19 @@ int login_find_issuer(const char *issuers, const struct jwt *t, struct login_iss
                       struct err *e);
 /* Writes the caller's name, "ISSUER:NAME". No token has such a name. A name that is too long, or
  * has bytes that a name cannot hold, is changed, and then ends with '~' and a hash of the original.
- * Returns 0 or -ENOMEM. */
-int login_name_caller(const struct login_issuer *issuer, const struct jwt *t,
-                      char dst[TOKEN_NAME_CAP]);
+ */
+void login_name_caller(const struct login_issuer *issuer, const struct jwt *t,
+                       char dst[TOKEN_NAME_CAP]);
 /* Gives the rights of the first rule whose conditions the token meets. It checks neither signature
  * nor times. ret->hash stands for the name and the rights, and is the hash of no token. Returns 0,
- * -EPERM if there is no such rule, or -ENOMEM. */
+ * or -EPERM if there is no such rule. */
 int login_grant_rights(const char *rules, const struct login_issuer *issuer, const struct jwt *t,
                        struct token *ret, struct err *e);
 
 /* Gives the address of the issuer's OpenID configuration. Returns 0 or -EINVAL. */
 int login_locate_configuration(struct str issuer_url, struct login_address *ret);
 /* Reads the address of the keys from that document, which must name the same issuer. Returns 0,
- * -EINVAL, -E2BIG or -ENOMEM. */
+ * -EINVAL or -E2BIG. */
 int login_locate_keys(struct str issuer_url, struct str configuration, struct login_address *ret,
                       struct err *e);
 

@@ -27,17 +27,14 @@ static bool has_mark(struct str s)
 
 /* Computes the 20-bit checksum that ends a token, as four base-32 characters. It is a hash of the
  * rest of the token, so it reveals nothing more. */
-static int check_of(const char *p, char ret[CHECK_LEN])
+static void check_of(const char *p, char ret[CHECK_LEN])
 {
     struct digest d;
-    int r = digest_of(DIGEST_SHA256, p, CHECKED_LEN, &d);
-    if (r == 0) {
-        uint32_t bits = ((uint32_t)d.b[0] << 12) | ((uint32_t)d.b[1] << 4) | (d.b[2] >> 4);
-        for (unsigned i = 0; i < CHECK_LEN; i++) {
-            ret[i] = letters[(bits >> (15 - 5 * i)) & 31];
-        }
+    (void)digest_of(DIGEST_SHA256, p, CHECKED_LEN, &d);
+    uint32_t bits = ((uint32_t)d.b[0] << 12) | ((uint32_t)d.b[1] << 4) | (d.b[2] >> 4);
+    for (unsigned i = 0; i < CHECK_LEN; i++) {
+        ret[i] = letters[(bits >> (15 - 5 * i)) & 31];
     }
-    return r;
 }
 
 char *token_format(const uint8_t secret[TOKEN_SECRET_BYTES], char dst[TOKEN_TEXT_CAP])
@@ -57,9 +54,7 @@ char *token_format(const uint8_t secret[TOKEN_SECRET_BYTES], char dst[TOKEN_TEXT
         dst[MARK_LEN + i] = letters[(bits >> have) & 31];
     }
     dst[TOKEN_TEXT_LEN] = '\0';
-    if (check_of(dst, dst + CHECKED_LEN) != 0) {
-        dst[0] = '\0';
-    }
+    check_of(dst, dst + CHECKED_LEN);
     return dst;
 }
 
@@ -74,21 +69,15 @@ int token_text_check(struct str text)
             return -EILSEQ;
         }
     }
-    int r = check_of(text.p, check);
-    if (r == 0 && memcmp(check, text.p + CHECKED_LEN, CHECK_LEN) != 0) {
-        r = -EILSEQ;
-    }
-    return r;
+    check_of(text.p, check);
+    return memcmp(check, text.p + CHECKED_LEN, CHECK_LEN) == 0 ? 0 : -EILSEQ;
 }
 
-int token_hash(struct str text, uint8_t ret[TOKEN_HASH_BYTES])
+void token_hash(struct str text, uint8_t ret[TOKEN_HASH_BYTES])
 {
     struct digest d;
-    int r = digest_of(DIGEST_SHA256, text.p, text.n, &d);
-    if (r == 0) {
-        memcpy(ret, d.b, TOKEN_HASH_BYTES);
-    }
-    return r;
+    (void)digest_of(DIGEST_SHA256, text.p, text.n, &d);
+    memcpy(ret, d.b, TOKEN_HASH_BYTES);
 }
 
 int token_from_header(struct str value, bool basic, char dst[TOKEN_TEXT_CAP])

@@ -70,8 +70,7 @@ struct token {
 
 /* -- text -- */
 
-/* Formats 32 random bytes as a token and returns dst. If the checksum cannot be computed (out of
- * memory), dst is "". */
+/* Formats 32 random bytes as a token and returns dst. */
 char *token_format(const uint8_t secret[TOKEN_SECRET_BYTES], char dst[TOKEN_TEXT_CAP]);
 /* Checks a token's format and checksum. Returns 0, -EINVAL if the text is not a token, or -EILSEQ
  * if a character is wrong. */
@@ -79,8 +78,8 @@ int token_text_check(struct str text);
 /* Has the text the form of a JWT (common/jwt.h): three parts of URL-safe Base64, with dots between
  * them? Its length is not checked. */
 bool token_is_jwt(struct str text);
-/* Computes the SHA-256 of a token's text. Returns 0 or -ENOMEM. */
-int token_hash(struct str text, uint8_t ret[TOKEN_HASH_BYTES]);
+/* Computes the SHA-256 of a token's text. */
+void token_hash(struct str text, uint8_t ret[TOKEN_HASH_BYTES]);
 /* Extracts the token from an Authorization header: "Bearer TOKEN" or, if `basic` is set, "Basic
  * BASE64" of "anything:TOKEN". The scheme is case-insensitive. Returns -EINVAL for any other form,
  * or if the text is longer than a token. */

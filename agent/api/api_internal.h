@@ -386,8 +386,8 @@ void api_answer_from_table(void *arg, const struct answer_error *error, struct s
 /* -- uv_api_tokens.c: the cluster's tokens -- */
 
 /* Sets up the accepted tokens: the cluster's, and `tokens` from auth.tokens_file. Takes ownership
- * of `tokens`, even on failure; NULL means that no token is required. -ENOMEM. */
-int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e);
+ * of `tokens`; NULL means that no token is required. */
+void api_tokens_start(struct api *a, struct token_table *tokens);
 void api_tokens_stop(struct api *a);
 /* Gathers the accepted tokens again, and ends the open requests that have lost their rights. */
 void api_tokens_renew(struct api *a);
@@ -430,7 +430,7 @@ typedef void api_accepted_fn(struct api_call *c, const struct run *run, bool rep
 void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn);
 /* Combines a request's hash with its idempotency key, so that only someone with the key can compute
  * the result. */
-int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32]);
+void api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32]);
 /* uv_api_invoke.c */
 /* Turns c->param from a Lambda function's name or ARN into the job's name, and sets c->second to
  * the qualifier (the version after the name). This must happen before the token's prefix is

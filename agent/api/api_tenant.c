@@ -50,17 +50,14 @@ bool api_tenant_may(const char *prefix, const struct api_route *r, struct str pa
     return false;
 }
 
-int api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_CAP])
+void api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_CAP])
 {
     char hex[2 * 32 + 1];
     struct digest d;
-    int rc = digest_of(DIGEST_SHA256, key.p, key.n, &d);
 
-    if (rc == 0) {
-        str_hex(hex, d.b, 32);
-        (void)snprintf(dst, API_TENANT_KEY_CAP, "tenant:%.128s:%s", prefix, hex);
-    }
-    return rc;
+    (void)digest_of(DIGEST_SHA256, key.p, key.n, &d);
+    str_hex(hex, d.b, 32);
+    (void)snprintf(dst, API_TENANT_KEY_CAP, "tenant:%.128s:%s", prefix, hex);
 }
 
 /* ---- images ---- */

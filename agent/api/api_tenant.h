@@ -44,8 +44,8 @@ void api_tenant_show_secrets(const struct api_tenant *t, struct str list, struct
 bool api_secret_is_reserved(struct str name);
 
 /* api_tenant_key() derives the stored form of a tenant's idempotency key, so that it cannot collide
- * with anyone else's. -ENOMEM. */
+ * with anyone else's. */
 enum { API_TENANT_KEY_CAP = 8 + TOKEN_PREFIX_CAP + 64 };
-int api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_CAP]);
+void api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_CAP]);
 
 #endif

@@ -345,8 +345,8 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e)
         .on_request = on_request, .on_answer = api_audit, .on_tls_failed = api_audit_tls, .arg = a
     };
     a->trail.dir = -1;
-    int rc = api_tokens_start(a, opt->tokens, e);
-    rc = rc == 0 && opt->keeps_trail ? api_audit_start(a, e) : rc;
+    api_tokens_start(a, opt->tokens);
+    int rc = opt->keeps_trail ? api_audit_start(a, e) : 0;
     if (rc == 0) {
         rc = http_server_start(a->loop->uv, opt->listen_fd, &options, &handler, &a->server, e);
     } else {

@@ -221,9 +221,7 @@ static bool admit_jwt(struct api_call *c, struct token *ret)
         return false;
     }
     const int rc = api_login_admit(c, ret, &e);
-    if (rc == -ENOMEM) {
-        api_fail(c, 503, "queue_full", "out of memory");
-    } else if (rc == -EAGAIN) {
+    if (rc == -EAGAIN) {
         http_res_header(c->req, "Retry-After", "10");
         api_fail(c, 503, "issuer_unreachable", "%s", err_text(&e));
     } else if (rc == -EPERM) {
@@ -264,13 +262,9 @@ static const struct token *token_of(struct api_call *c, struct token *unlisted)
                         : token_from_header(value, api_is_registry(c), text);
     rc = rc == 0 ? token_text_check(str_of(text)) : rc;
     if (rc == 0) {
-        rc = token_hash(str_of(text), hash);
+        token_hash(str_of(text), hash);
     }
     mem_wipe(text, sizeof(text));
-    if (rc == -ENOMEM) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return NULL;
-    }
     if (rc != 0) {
         refuse_token(
             c, true,

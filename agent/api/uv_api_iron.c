@@ -22,8 +22,8 @@ int api_token_find(struct api *a, struct http_req *req, struct str text, struct 
         return 0;
     }
     const int rc = token_text_check(text);
-    const struct token *t =
-        rc == 0 && token_hash(text, hash) == 0 ? token_table_find(a->tokens, hash) : NULL;
+    token_hash(text, hash);
+    const struct token *t = rc == 0 ? token_table_find(a->tokens, hash) : NULL;
     if (t != NULL) {
         node_note_token_use(a->node, t);
     }

@@ -126,7 +126,8 @@ int api_login_admit(struct api_call *c, struct token *ret, struct err *e)
         c->has_jwt = true;
         http_req_set_credential(c->req, ret->hash);
         api_tokens_note_expiry(c->api, ret->expires_us);
-    } else if (login_name_caller(&o.issuer, &o.jwt, name) == 0) {
+    } else {
+        login_name_caller(&o.issuer, &o.jwt, name);
         http_req_set_user(c->req, name);
     }
     return rc;
@@ -172,20 +173,18 @@ void api_login_forward(const struct api_call *c, struct http_call *up)
     }
 }
 
-int api_login_add_tenants(const struct api *a, struct token_table *tokens)
+void api_login_add_tenants(const struct api *a, struct token_table *tokens)
 {
     struct str lines = str_of(a->node->settings.logins.lines);
-    int rc = 0;
 
-    for (struct login_rule rule; rc != -ENOMEM && login_next_rule(&lines, &rule);) {
+    for (struct login_rule rule; login_next_rule(&lines, &rule);) {
         struct token t = { .tenant = true };
         if (rule.tenant.n == 0) {
             continue;
         }
         (void)str_copy(t.prefix, sizeof t.prefix, rule.tenant);
         (void)snprintf(t.name, sizeof t.name, ":%.*s", STR_ARG(rule.name));
-        rc = token_hash(str_of(t.name), t.hash);
-        rc = rc == 0 ? token_table_add(tokens, &t, NULL) : rc;
+        token_hash(str_of(t.name), t.hash);
+        (void)token_table_add(tokens, &t, NULL);
     }
-    return rc == -ENOMEM ? rc : 0;
 }

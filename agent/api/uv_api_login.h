@@ -35,7 +35,7 @@ bool api_login_is_for_cluster(const struct api_call *c);
 bool api_login_await_keys(struct api_call *c, void (*fn)(struct api_call *c));
 /* Verifies the request's JWT, and binds the request to the rights that it gives. Returns 0;
  * -EINVAL, -EACCES or -ENOKEY for a JWT that is not valid; -EPERM if no rule admits it; -EAGAIN if
- * the keys cannot be fetched; or -ENOMEM. */
+ * the keys cannot be fetched. */
 int api_login_admit(struct api_call *c, struct token *ret, struct err *e);
 /* Gives the present rights of a request that api_login_admit() has admitted, which may have
  * expired. Returns false if its rule or its key is gone, or if the rule gives other rights. */
@@ -46,7 +46,7 @@ void api_login_read_subject(const struct api *a, const struct http_req *req,
 /* Adds the caller's JWT to a request to another member. */
 void api_login_forward(const struct api_call *c, struct http_call *up);
 /* Adds an entry without scopes for each rule with a tenant, by which the node knows that tenant.
- * No token has its name or its hash. Returns 0 or -ENOMEM. */
-int api_login_add_tenants(const struct api *a, struct token_table *tokens);
+ * No token has its name or its hash. */
+void api_login_add_tenants(const struct api *a, struct token_table *tokens);
 
 #endif

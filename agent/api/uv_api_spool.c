@@ -79,11 +79,8 @@ void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, bool hash
                                   .on_done = on_received,
                                   .arg = s };
     a->receivers = a->receivers != NULL ? a->receivers : receiver_pool_new(&a->scope);
-    if (hashes && digest_ctx_new(DIGEST_SHA256, &args.hash) != 0) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return;
-    }
     if (hashes) {
+        args.hash = digest_ctx_new(DIGEST_SHA256);
         api_request_hash(args.hash, c->head);
     }
     (void)snprintf(name, sizeof(name), "upload-%s-%llu", a->spool_salt,

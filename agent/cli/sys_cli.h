@@ -341,7 +341,7 @@ int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str aut
 /* Makes the named context the one that later commands use. With "", they use none. */
 int cli_context_make_current(const char *name, struct err *e);
 /* Generates a token: the text goes to `text` and its hash to *t (sys_token.c). */
-int cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP]);
+void cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP]);
 
 /* ---- single requests (sys_call.c) ---- */
 

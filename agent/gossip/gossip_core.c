@@ -45,10 +45,8 @@ struct gossip_effect *gossip_fx_bytes(struct gossip *g, enum gossip_effect_type 
         return NULL;
     }
     struct gossip_effect *fx = gossip_fx(g, type);
-    if (fx != NULL) {
-        fx->bytes.n = bytes.n;
-        g->fx_at[g->fx_len - 1] = at;
-    }
+    fx->bytes.n = bytes.n;
+    g->fx_at[g->fx_len - 1] = at;
     return fx;
 }
 
@@ -61,14 +59,12 @@ void gossip_note(struct gossip *g, enum gossip_note note, uint32_t slot,
     }
     g->note_ms[note] = g->now;
     struct gossip_effect *fx = gossip_fx(g, GOSSIP_FX_NOTE);
-    if (fx != NULL) {
-        fx->note = note;
-        if (slot != GOSSIP_NONE) {
-            gossip_view_of(g, slot, &fx->member);
-        }
-        if (addr != NULL) {
-            fx->to = *addr;
-        }
+    fx->note = note;
+    if (slot != GOSSIP_NONE) {
+        gossip_view_of(g, slot, &fx->member);
+    }
+    if (addr != NULL) {
+        fx->to = *addr;
     }
 }
 
@@ -80,11 +76,9 @@ void gossip_changed(struct gossip *g, uint32_t slot, enum gossip_change change,
         return;
     }
     struct gossip_effect *fx = gossip_fx(g, GOSSIP_FX_MEMBER);
-    if (fx != NULL) {
-        fx->change = change;
-        fx->was = was;
-        gossip_view_of(g, slot, &fx->member);
-    }
+    fx->change = change;
+    fx->was = was;
+    gossip_view_of(g, slot, &fx->member);
 }
 
 void gossip_limbo(struct gossip *g, struct gossip_str *s)
@@ -277,10 +271,7 @@ static void on_packet(struct gossip *g, struct str s, const struct gossip_addr *
 
 static void stream_close(struct gossip *g, uint32_t stream)
 {
-    struct gossip_effect *fx = gossip_fx(g, GOSSIP_FX_CLOSE);
-    if (fx != NULL) {
-        fx->stream = stream;
-    }
+    gossip_fx(g, GOSSIP_FX_CLOSE)->stream = stream;
 }
 
 /* Replies to a TCP ping, which a node sends when its UDP ping got no ack. */
@@ -442,7 +433,8 @@ static void leave_due(struct gossip *g)
 {
     bool reported = g->m[GOSSIP_SELF].cast == 0 || gossip_live(g) == 0;
     if (g->leaving && !g->left && (reported || g->now >= g->left_at)) {
-        g->left = gossip_fx(g, GOSSIP_FX_LEFT) != NULL;
+        (void)gossip_fx(g, GOSSIP_FX_LEFT);
+        g->left = true;
     }
 }
 

@@ -216,10 +216,7 @@ void gossip_on_pull(struct gossip *g, uint32_t stream, struct str body,
     good = good && view_good(g, c, &head);
     /* Reply with our view before the merge changes it. */
     if (answer && (!good || !answer_with_view(g, stream, head.join))) {
-        struct gossip_effect *fx = gossip_fx(g, GOSSIP_FX_CLOSE);
-        if (fx != NULL) {
-            fx->stream = stream;
-        }
+        gossip_fx(g, GOSSIP_FX_CLOSE)->stream = stream;
     }
     if (good) {
         g->hushed = known_to_others(g, kind);

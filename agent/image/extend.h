@@ -39,7 +39,7 @@ struct image_extended {
 };
 
 /* Writes the configuration and the manifest of the new image. The caller releases *ret, also after
- * a failure. Returns -E2BIG for too many layers or a document that is too long, or -ENOMEM. */
+ * a failure. Returns -E2BIG for too many layers or a document that is too long. */
 int image_extend(const struct image_extend_args *args, struct image_extended *ret, struct err *e);
 void image_extended_release(struct image_extended *x); /* accepts a zeroed struct */
 

@@ -70,8 +70,7 @@ static int write_tar(void *arg, struct str bytes)
 
 static int make_layers(struct iron_package_job *p, const char *zip_layer)
 {
-    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
-    int rc = digest_ctx_new(DIGEST_SHA256, &hash);
+    AUTO_DIGEST_CTX struct digest_ctx *hash = digest_ctx_new(DIGEST_SHA256);
     struct writing writing = { p, hash };
     const struct iron_zip_options options = {
         .bytes_max = p->bytes_max,
@@ -80,7 +79,7 @@ static int make_layers(struct iron_package_job *p, const char *zip_layer)
         .arg = &writing,
     };
 
-    rc = rc != 0 ? rc : open_layer(p, FILES_LAYER);
+    int rc = open_layer(p, FILES_LAYER);
     if (rc == 0) {
         rc =
             iron_zip_to_tar((struct str){ zip_layer + USTAR_BLOCK, p->zip_bytes }, &options, &p->e);

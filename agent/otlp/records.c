@@ -15,7 +15,7 @@ enum { KIND_INTERNAL = 1, KIND_CONSUMER = 5, STATUS_ERROR = 2, FLAG_SAMPLED = 1 
 
 /* Derives a span id by hashing the run's id, the span's name `what` and `number`. This suits spans
  * whose id is not passed on to the job or to other runs. */
-static int span_id(const struct run *r, const char *what, uint32_t number, char *ret_hex)
+static void span_id(const struct run *r, const char *what, uint32_t number, char *ret_hex)
 {
     char id[ULID_TEXT_CAP];
     char text[ULID_TEXT_CAP + 32];
@@ -23,11 +23,8 @@ static int span_id(const struct run *r, const char *what, uint32_t number, char 
 
     ulid_format(r->id, id);
     (void)snprintf(text, sizeof text, "%s %s %" PRIu32, id, what, number);
-    int rc = digest_of(DIGEST_SHA256, text, strlen(text), &d);
-    if (rc == 0) {
-        str_hex(ret_hex, d.b, RUN_SPAN_BYTES);
-    }
-    return rc;
+    (void)digest_of(DIGEST_SHA256, text, strlen(text), &d);
+    str_hex(ret_hex, d.b, RUN_SPAN_BYTES);
 }
 
 /* Gets the trace id and span id from the traceparent that the run's submitter sent. If it sent
@@ -86,7 +83,8 @@ static int run_span_id(const struct run *r, char *ret_hex)
         attempt_span_id(r, ret_hex);
         return 0;
     }
-    return span_id(r, "run", r->epoch, ret_hex);
+    span_id(r, "run", r->epoch, ret_hex);
+    return 0;
 }
 
 /* ---- attributes ---- */
@@ -338,11 +336,11 @@ int otlp_attempt_spans(const struct run *attempt, const struct otlp_machine *mac
     char prepare[sizeof s.run_span];
     int rc = writer_init(&s, r, out);
 
-    rc = rc == 0 ? span_id(r, "wait", r->attempt, wait) : rc;
-    rc = rc == 0 ? span_id(r, "prepare", r->attempt, prepare) : rc;
     if (rc != 0 || !s.caller.sampled || run_is_batch(r)) {
         return rc;
     }
+    span_id(r, "wait", r->attempt, wait);
+    span_id(r, "prepare", r->attempt, prepare);
     attempt_span_id(r, own);
     /* Write the span for the wait in the queue. An attempt that ended before it was placed on a
      * node has no other span, so then this one gets the attempt's span id, which later jobs use as

@@ -196,7 +196,7 @@ void table_check_clock(struct table *t)
                 first->version <= s->boot_version ? first->version - 1 : s->boot_version;
             CODE_PROBE(table_rows_dated_anew);
             restream(t, kind, true);
-            t->clock = t->own[kind] == s ? clock : t->clock; /* out of memory: retry later */
+            t->clock = t->own[kind] == s ? clock : t->clock; /* too many streams: retry later */
         }
     }
 }

@@ -21,7 +21,6 @@
  */
 
 enum {
-    ENTRY_MAX = 8 + 9 + 4,
     BUSY_MS = 1000,
     FEW_BUCKETS = 4,
     FAR_BYTES = 32 * 1024, /* a member that lacks this much is far behind, and gets large chunks */

@@ -326,7 +326,7 @@ static struct cell *cell_get(struct telemetry_metrics *m, enum telemetry_metric 
     if (type == TELEMETRY_HISTOGRAM) {
         c->h = mem_zalloc(sizeof(*c->h));
     }
-    if ((type == TELEMETRY_HISTOGRAM && c->h == NULL) || map_add(&m->cells, c->key, c) != 0) {
+    if (map_add(&m->cells, c->key, c) != 0) {
         m->dropped++;
         return cell_free(c);
     }

@@ -96,8 +96,8 @@ int sys_root_login_update(const struct settings *s, uint8_t ret_hash[TOKEN_HASH_
         mem_wipe(secret, sizeof secret);
     }
     int rc = write_if_changed(path, s, &login, e);
-    if (rc == 0 && (login.token[0] == '\0' || token_hash(str_of(login.token), ret_hash) != 0)) {
-        rc = err_set(e, -ENOMEM, "cannot create a token");
+    if (rc == 0) {
+        token_hash(str_of(login.token), ret_hash);
     }
     mem_wipe(&login, sizeof login);
     return rc;

@@ -18,7 +18,7 @@ static void header(struct str text)
             INSIST(n > 0 && n < TOKEN_TEXT_CAP);
             uint8_t hash[TOKEN_HASH_BYTES];
             INSIST(token_text_check((struct str){ token, n }) <= 0);
-            INSIST(token_hash((struct str){ token, n }, hash) == 0);
+            token_hash((struct str){ token, n }, hash);
         }
     }
 }

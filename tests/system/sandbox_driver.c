@@ -28,10 +28,10 @@ static int copy_decompress(int in_fd, int out_fd, enum digest_algo algo,
                            struct err *e)
 {
     static char piece[65536];
-    struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;
+    struct digest_ctx AUTO_DIGEST_CTX *ctx = algo != DIGEST_NONE ? digest_ctx_new(algo) : NULL;
     uint64_t total = 0;
     ssize_t n;
-    int rc = algo != DIGEST_NONE ? digest_ctx_new(algo, &ctx) : 0;
+    int rc = 0;
     while (rc == 0 && (n = sys_read(in_fd, piece, sizeof(piece))) > 0) {
         total += (uint64_t)n;
         if (ctx != NULL) {

@@ -26,7 +26,7 @@ static void line_of(struct buf *out, const char *name, unsigned scopes, uint8_t 
     memset(secret, byte, sizeof(secret));
     (void)snprintf(t.name, sizeof(t.name), "%s", name);
     (void)token_format(secret, dst);
-    assert_int_equal(token_hash(str_of(dst), t.hash), 0);
+    token_hash(str_of(dst), t.hash);
     token_line_write(out, &t);
 }
 

@@ -34,7 +34,7 @@ TEST(streaming_and_reuse)
         struct digest d;
         char text[DIGEST_TEXT_CAP];
         const char *want = algo == DIGEST_SHA256 ? abc : abc512;
-        assert_int_equal(digest_ctx_new((enum digest_algo)algo, &c), 0);
+        c = digest_ctx_new((enum digest_algo)algo);
         for (int round = 0; round < 3; round++) {
             digest_ctx_update(c, "junk", 4);
             digest_ctx_reset(c);

@@ -349,13 +349,14 @@ static void first_came(void *arg, const struct answer_error *error, const struct
 
     if (error == NULL && strcmp(run->job, c->param) == 0 &&
         api_invoke_wishes(c->head, &wishes, NULL) == 0 && wishes.key.p != NULL &&
-        str_unhex(http1_header(c->head, "Agent-Request-Hash"), hash, sizeof hash) == 0 &&
-        api_request_keyed(hash, wishes.key, keyed) == 0 &&
-        mem_equal_ct(keyed, run->request_hash, sizeof keyed)) {
-        wait_begin(c, run, true, hash);
-    } else {
-        api_fail(c, 404, "unknown_run", "this node has no run for this invocation");
+        str_unhex(http1_header(c->head, "Agent-Request-Hash"), hash, sizeof hash) == 0) {
+        api_request_keyed(hash, wishes.key, keyed);
+        if (mem_equal_ct(keyed, run->request_hash, sizeof keyed)) {
+            wait_begin(c, run, true, hash);
+            return;
+        }
     }
+    api_fail(c, 404, "unknown_run", "this node has no run for this invocation");
 }
 
 /* ---- the request ---- */

@@ -82,7 +82,8 @@ static bool has_fresh_token(const struct api_call *c)
     size_t pos = 0;
 
     if (http1_header_next(c->head, "Authorization", &pos, &value) &&
-        token_from_header(value, false, text) == 0 && token_hash(str_of(text), hash) == 0) {
+        token_from_header(value, false, text) == 0) {
+        token_hash(str_of(text), hash);
         t = token_table_find(c->api->tokens, hash);
     }
     mem_wipe(text, sizeof text);

@@ -151,18 +151,14 @@ void api_submit_await_record(struct api_call *c, const struct run *run, uint64_t
     api_due_set(c, wait_ms, wait_over);
 }
 
-int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32])
+void api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32])
 {
-    AUTO_DIGEST_CTX struct digest_ctx *ctx = NULL;
+    AUTO_DIGEST_CTX struct digest_ctx *ctx = digest_ctx_new(DIGEST_SHA256);
     struct digest d;
-    int rc = digest_ctx_new(DIGEST_SHA256, &ctx);
-    if (rc == 0) {
-        digest_ctx_update(ctx, hash, 32);
-        digest_ctx_update(ctx, key.p, key.n);
-        digest_ctx_final(ctx, &d);
-        memcpy(ret, d.b, 32);
-    }
-    return rc;
+    digest_ctx_update(ctx, hash, 32);
+    digest_ctx_update(ctx, key.p, key.n);
+    digest_ctx_final(ctx, &d);
+    memcpy(ret, d.b, 32);
 }
 
 /* Reads the caller's trace context, and the payload's type and file name, from the request's
@@ -217,9 +213,8 @@ static void submit_go(struct submit *s, struct str document, const struct api_pa
     memcpy(n.request_hash, hash, sizeof(n.request_hash));
     memcpy(s->hash, hash, sizeof(s->hash));
     if (s->on_accepted != NULL && s->key.p != NULL) {
-        /* Mix the idempotency key into the stored hash. If memory runs out the plain hash stays,
-         * and a repeated call is then refused, not run again. */
-        (void)api_request_keyed(hash, s->key, n.request_hash);
+        /* Mix the idempotency key into the stored hash. */
+        api_request_keyed(hash, s->key, n.request_hash);
     }
     if (s->is_batch) {
         runs_submit_batch(c->api->node, &n, s->form, str_of(s->rules), submitted, c);
@@ -253,31 +248,26 @@ static void payload_read(struct api_call *c)
 
 /* -- without a payload, and one-off documents -- */
 
-static int hash_whole(struct api_call *c, struct str body, uint8_t ret[32])
+static void hash_whole(struct api_call *c, struct str body, uint8_t ret[32])
 {
-    AUTO_DIGEST_CTX struct digest_ctx *ctx = NULL;
     const struct submit *s = c->state;
     struct digest d;
     if (s->key.p == NULL) {
-        return 0;
+        return;
     }
-    int rc = digest_ctx_new(DIGEST_SHA256, &ctx);
-    if (rc != 0) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return rc;
-    }
+    AUTO_DIGEST_CTX struct digest_ctx *ctx = digest_ctx_new(DIGEST_SHA256);
     api_request_hash(ctx, c->head);
     digest_ctx_update(ctx, body.p, body.n);
     digest_ctx_final(ctx, &d);
     memcpy(ret, d.b, 32);
-    return 0;
 }
 
 static void document_came(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
     struct api_payload none = { .name = "" };
-    if (api_body_ok(c, status, JOB_DOCUMENT_MAX) && hash_whole(c, body, none.hash) == 0) {
+    if (api_body_ok(c, status, JOB_DOCUMENT_MAX)) {
+        hash_whole(c, body, none.hash);
         submit_go(c->state, body, &none);
     }
 }
@@ -364,9 +354,8 @@ static void submit_read(struct submit *s)
     if (s->one_off && s->spec == NULL) {
         api_read_json(c, document_came);
     } else if (!s->one_off && body_is_empty(head)) {
-        if (hash_whole(c, (struct str){ NULL, 0 }, none.hash) == 0) {
-            submit_go(s, str_of(s->spec), &none);
-        }
+        hash_whole(c, (struct str){ NULL, 0 }, none.hash);
+        submit_go(s, str_of(s->spec), &none);
     } else if (!s->one_off && (large || s->is_batch)) {
         /* Look the job up first, so that a client does not upload a gigabyte for a misspelt
          * name. */
@@ -429,10 +418,10 @@ static void submit_begin(struct submit *s)
                  "X-Callback-Secret must name a secret whose name begins with the token's "
                  "prefix '%s'",
                  c->caller.prefix);
-    } else if (tenant[0] != '\0' && s->key.n != 0 &&
-               api_tenant_key(tenant, s->key, s->tenant_key) != 0) {
-        api_fail(c, 503, "queue_full", "out of memory");
     } else {
+        if (tenant[0] != '\0' && s->key.n != 0) {
+            api_tenant_key(tenant, s->key, s->tenant_key);
+        }
         parent_find(s);
     }
 }

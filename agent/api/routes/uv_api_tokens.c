@@ -38,26 +38,20 @@ static void gather_row(void *arg, struct str name, struct str line)
 }
 
 /* Builds one table from the file's tokens, the tenants of [logins] and the cluster's tokens. */
-static int tokens_gather(struct api *a, struct token_table **ret)
+static struct token_table *tokens_gather(struct api *a)
 {
     struct gather g = { .table = token_table_new() };
-    int rc = 0;
-    for (size_t i = 0; i < token_table_len(a->file_tokens) && rc == 0; i++) {
-        rc = token_table_add(g.table, token_table_at(a->file_tokens, i), NULL);
+    for (size_t i = 0; i < token_table_len(a->file_tokens); i++) {
+        INSIST(token_table_add(g.table, token_table_at(a->file_tokens, i), NULL) == 0);
     }
-    rc = rc == 0 ? api_login_add_tenants(a, g.table) : rc;
-    if (rc != 0) {
-        g.table = token_table_free(g.table);
-        return rc;
-    }
+    api_login_add_tenants(a, g.table);
     cluster_visit_tokens(a->node, gather_row, &g);
     if (g.bad + g.clashing > 0) {
         log_warn("tokens: %u of the cluster's tokens cannot be read by this node, and %u "
                  "duplicate the name or the hash of another token",
                  g.bad, g.clashing);
     }
-    *ret = g.table;
-    return 0;
+    return g.table;
 }
 
 /* -- ending open requests whose token or local user no longer counts -- */
@@ -180,11 +174,7 @@ static void expiry_fired(void *arg)
 
 void api_tokens_renew(struct api *a)
 {
-    struct token_table *next = NULL;
-    if (a->file_tokens != NULL && tokens_gather(a, &next) != 0) {
-        log_error("cannot reload the tokens: out of memory");
-        return;
-    }
+    struct token_table *next = a->file_tokens != NULL ? tokens_gather(a) : NULL;
     a->tokens = token_table_free(a->tokens);
     a->node->tokens = a->tokens = next;
     requests_check(a);
@@ -202,17 +192,14 @@ void api_set_tokens(struct api *a, struct token_table *tokens)
     api_tokens_renew(a);
 }
 
-int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e)
+void api_tokens_start(struct api *a, struct token_table *tokens)
 {
     a->file_tokens = tokens;
-    if (tokens != NULL && tokens_gather(a, &a->tokens) != 0) {
-        return err_set(e, -ENOMEM, "cannot load the API's tokens");
-    }
+    a->tokens = tokens != NULL ? tokens_gather(a) : NULL;
     a->node->tokens = a->tokens;
     a->node->tenant_check = api_tenant_check_job;
     expiry_find(a);
     cluster_token_watch(a->node, rows_changed, a);
-    return 0;
 }
 
 void api_tokens_stop(struct api *a)
@@ -309,13 +296,13 @@ static void create_written(void *arg, int status)
 }
 
 /* Generates a token from 32 random bytes. The node stores only its hash. */
-static int make_secret(struct made *m)
+static void make_secret(struct made *m)
 {
     uint8_t secret[TOKEN_SECRET_BYTES];
     sys_random(secret, sizeof(secret));
     (void)token_format(secret, m->text);
     mem_wipe(secret, sizeof(secret));
-    return m->text[0] != '\0' ? token_hash(str_of(m->text), m->token.hash) : -ENOMEM;
+    token_hash(str_of(m->text), m->token.hash);
 }
 
 /* Checks that the prefix does not overlap another tenant's. Returns false after sending a 409. */
@@ -377,7 +364,7 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
         return;
     }
     if (rc == 0 && !hashed) {
-        rc = make_secret(m);
+        make_secret(m);
     }
     if (rc != 0) {
         api_fail(c, 503, "queue_full", "out of memory");

@@ -442,10 +442,10 @@ static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
     (void)snprintf(b->copy, sizeof(b->copy), "%s.copy", to);
     int rc = b->of_cluster ? cli_use_node(ctx, e)
                            : cli_settings_load(config, a->pos + 1, a->pos_len - 1, &b->settings, e);
-    rc = rc == 0 ? digest_ctx_new(DIGEST_SHA256, &b->hash) : rc;
     if (rc != 0) {
         return rc;
     }
+    b->hash = digest_ctx_new(DIGEST_SHA256);
     if (!b->of_cluster) {
         cli_backup_fetch_images(ctx, &b->settings);
     }

@@ -150,7 +150,8 @@ static int manifest_get(struct saving *s, const char *repository, const struct d
     if (status != 200) {
         return cli_problem(status, buf_str(out), NULL, e);
     }
-    return digest_of(d->algo, out->data, out->len, &got) == 0 && digest_eq(&got, d)
+    (void)digest_of(d->algo, out->data, out->len, &got);
+    return digest_eq(&got, d)
                ? 0
                : err_say(e, -EBADMSG, "the node's copy of %s does not match its digest", text);
 }
@@ -290,11 +291,9 @@ static int save_kind(struct saving *s, const char *kind, size_t *ret_count, stru
 int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *summary,
                        unsigned *ret_missing, struct err *e)
 {
-    struct saving s = { .ctx = ctx, .file = file };
+    struct saving s = { .ctx = ctx, .file = file, .hash = digest_ctx_new(DIGEST_SHA256) };
     size_t counts[BACKUP_KINDS] = { 0 };
-    int rc = digest_ctx_new(DIGEST_SHA256, &s.hash) == 0
-                 ? 0
-                 : err_set(e, -ENOMEM, "cannot begin the backup");
+    int rc = 0;
 
     map_init(&s.blobs, BLOBS_MAX, sys_random_u64(), sys_random_u64());
     /* Save the kinds of records in reverse, jobs first: whatever a saved job needs existed before

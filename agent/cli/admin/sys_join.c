@@ -361,14 +361,13 @@ static int own_address(struct cli_ctx *ctx, const struct settings *s, struct err
 static int token_add(struct keyring_file *f, struct token t, char text[TOKEN_TEXT_CAP])
 {
     AUTO_BUF struct buf lines = BUF_INIT(sizeof f->tokens);
-    const int rc = cli_token_make(&t, text);
 
+    cli_token_make(&t, text);
     t.created_us = sys_wall_us();
     (void)buf_adds(&lines, f->tokens);
     token_line_write(&lines, &t);
-    return rc != 0 || buf_error(&lines) != 0
-               ? -ENOMEM
-               : str_copy(f->tokens, sizeof f->tokens, buf_str(&lines));
+    return buf_error(&lines) != 0 ? -ENOMEM
+                                  : str_copy(f->tokens, sizeof f->tokens, buf_str(&lines));
 }
 
 static void init_print(struct cli_ctx *ctx, const char *join, const char *pin, int64_t expires_us)

@@ -266,9 +266,7 @@ static int unpack(struct restore *r, struct err *e)
 
 static int verify(struct restore *r, struct err *e)
 {
-    if (digest_ctx_new(DIGEST_SHA256, &r->hash) != 0) {
-        return err_set(e, -ENOMEM, "cannot read '%s'", r->file);
-    }
+    r->hash = digest_ctx_new(DIGEST_SHA256);
     r->in = open(r->file, O_RDONLY | O_CLOEXEC);
     return r->in >= 0 ? pass(r, e) : err_set(e, -errno, "cannot open '%s'", r->file);
 }

@@ -120,13 +120,13 @@ static void print(struct cli_ctx *ctx, const char *text, const struct token *t)
         text, buf_cstr(&line));
 }
 
-int cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP])
+void cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP])
 {
     uint8_t secret[TOKEN_SECRET_BYTES];
     sys_random(secret, sizeof(secret));
     (void)token_format(secret, text);
     mem_wipe(secret, sizeof(secret));
-    return text[0] != '\0' ? token_hash(str_of(text), t->hash) : -ENOMEM;
+    token_hash(str_of(text), t->hash);
 }
 
 static int token_new(struct cli_ctx *ctx)
@@ -137,9 +137,7 @@ static int token_new(struct cli_ctx *ctx)
     if (fields_parse(&ctx->args, ctx->view.now_us, &t, &e) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
-    if (cli_token_make(&t, text) != 0) {
-        return cli_fail(CLI_EXIT_FAILED, "out of memory");
-    }
+    cli_token_make(&t, text);
     const char *file = cli_args_value(&ctx->args, "append");
     int rc = file != NULL ? append(file, &t, &e) : 0;
     if (rc == 0 && file != NULL && ctx->view.format != CLI_FORMAT_JSON) {
@@ -200,9 +198,7 @@ static int token_create(struct cli_ctx *ctx)
     if (fields_parse(&ctx->args, ctx->view.now_us, &t, &e) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
-    if (cli_token_make(&t, text) != 0) {
-        return cli_fail(CLI_EXIT_FAILED, "out of memory");
-    }
+    cli_token_make(&t, text);
     document_of(&t, t.tenant || t.prefix[0] != '\0', &body);
     int rc = (t.scopes & TOKEN_JOIN) != 0 ? pin_append(ctx, text, &e) : 0;
     rc = rc == 0 ? cli_call(ctx, "POST", "/v1/tokens", buf_str(&body), NULL, NULL, &e) : rc;

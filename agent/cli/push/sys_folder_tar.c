@@ -68,12 +68,12 @@ static bool is_unchanged(int fd, const struct cli_entry *x)
  * files, a change that keeps the size would run old code wherever compiled files outlive a run. */
 static int python_mtime(int fd, uint64_t *ret_s)
 {
-    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    AUTO_DIGEST_CTX struct digest_ctx *hash = digest_ctx_new(DIGEST_SHA256);
     char piece[16 * 1024];
     struct digest d;
-    ssize_t n = digest_ctx_new(DIGEST_SHA256, &hash);
+    ssize_t n;
 
-    for (uint64_t at = 0; n >= 0 && (n = sys_pread_full(fd, piece, sizeof piece, at)) > 0;
+    for (uint64_t at = 0; (n = sys_pread_full(fd, piece, sizeof piece, at)) > 0;
          at += (uint64_t)n) {
         digest_ctx_update(hash, piece, (size_t)n);
     }
@@ -292,13 +292,10 @@ static struct slot slot_of(const struct digest *key, const struct image_blob *bl
 
 int cli_layer_measure(const struct cli_layer *layer, struct image_blob *ret, struct err *e)
 {
-    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    AUTO_DIGEST_CTX struct digest_ctx *hash = digest_ctx_new(DIGEST_SHA256);
     struct digest key;
     struct slot found;
 
-    if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return err_set(e, -ENOMEM, "cannot pack the files");
-    }
     AUTO_FD int cache = key_make(layer, hash, &key) ? cache_open() : -1;
     const uint64_t at = ((uint64_t)key.b[0] << 8 | key.b[1]) % CACHE_SLOTS * sizeof found;
     if (cache >= 0 && sys_pread_full(cache, &found, sizeof found, at) == sizeof found) {

@@ -170,13 +170,12 @@ static int push_result(const struct step_args *x, const char *id, struct buf *fi
 {
     struct cli_upload *to = x->to;
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    AUTO_DIGEST_CTX struct digest_ctx *hash = digest_ctx_new(DIGEST_SHA256);
     AUTO_FD int file = cli_open_scratch(e);
     int status = 0;
 
-    if (file < 0 || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return file < 0 ? file
-                        : err_set(e, -ENOMEM, "cannot hash the layer of installed dependencies");
+    if (file < 0) {
+        return file;
     }
     cli_target(&target, "/v1/runs/", str_of(id), "/files.tar");
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
@@ -232,9 +231,10 @@ static int compute_hash(struct step_args *x, const struct json *base, struct err
     for (const struct json *v = json_first(base, "images"); v != NULL; v = v->next) {
         (void)buf_addstr(&all, json_slice(v, "manifest"));
     }
-    if (buf_error(&all) != 0 || digest_of(DIGEST_SHA256, all.data, all.len, &key) != 0) {
+    if (buf_error(&all) != 0) {
         return err_set(e, -ENOMEM, "cannot hash the inputs of the install step");
     }
+    (void)digest_of(DIGEST_SHA256, all.data, all.len, &key);
     (void)snprintf(x->hash, sizeof x->hash, "%.*s", IMAGE_INSTALL_TAG_DIGITS,
                    digest_hex(&key, text));
     return 0;

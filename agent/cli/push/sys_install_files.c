@@ -112,13 +112,10 @@ static void start_record(struct listing *l, const struct image_tar_entry *t, str
 int cli_install_list_files(int layer, struct str at, struct buf *out, struct err *e)
 {
     AUTO_IMAGE_TAR struct image_tar *tar = image_tar_new();
-    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    AUTO_DIGEST_CTX struct digest_ctx *hash = digest_ctx_new(DIGEST_SHA256);
     AUTO_MEM char *piece = mem_alloc(CHUNK);
     int rc = IMAGE_TAR_MORE;
 
-    if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return err_set(e, -ENOMEM, "cannot list the installed files");
-    }
     struct listing l = { .out = out, .hash = hash };
     for (uint64_t offset = 0; rc >= 0 && rc != IMAGE_TAR_END; offset += CHUNK) {
         const ssize_t got = sys_pread_full(layer, piece, CHUNK, offset);
@@ -163,16 +160,13 @@ int cli_install_read_files(const struct json *image, struct buf *out, struct err
 static bool has_content(const struct cli_install_args *args, const struct cli_entry *x,
                         struct str content)
 {
-    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    AUTO_DIGEST_CTX struct digest_ctx *hash = digest_ctx_new(DIGEST_SHA256);
     AUTO_MEM char *piece = mem_alloc(CHUNK);
     char text[DIGEST_TEXT_CAP];
     ssize_t got = 0;
 
     if (x->type == USTAR_DIR) {
         return str_eqs(content, DIRECTORY);
-    }
-    if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return false;
     }
     if (x->type == USTAR_LINK) {
         const struct str target = cli_folder_link(args->folder, x);

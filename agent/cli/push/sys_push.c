@@ -395,12 +395,9 @@ static int push_layout(struct push *p, const char *name, struct err *e)
 static int measure(struct push *p, const char *member, bool is_layer, struct image_descriptor *ret,
                    struct err *e)
 {
-    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    AUTO_DIGEST_CTX struct digest_ctx *hash = digest_ctx_new(DIGEST_SHA256);
     AUTO_MEM unsigned char *piece = mem_alloc(CHUNK);
     struct cli_member m = { .fd = -1 };
-    if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return err_set(e, -ENOMEM, "cannot read the archive");
-    }
     int rc = cli_archive_member(p->archive, member, &m, e);
     if (rc != 0) {
         return rc;
@@ -441,12 +438,10 @@ static int push_made(struct push *p, const struct image_descriptor *config,
     char text[DIGEST_TEXT_CAP];
     struct digest d;
     int rc = image_manifest_write(config, layers, layers_len, &manifest);
-    if (rc == 0) {
-        rc = digest_of(DIGEST_SHA256, manifest.data, manifest.len, &d);
-    }
     if (rc != 0) {
         return err_set(e, rc, "cannot create the manifest");
     }
+    (void)digest_of(DIGEST_SHA256, manifest.data, manifest.len, &d);
     rc = cli_upload_manifest(&p->to, buf_str(&manifest), IMAGE_TYPE_OCI_MANIFEST,
                              reference_of(p, &d, text), e);
     if (rc == 0) {
@@ -556,7 +551,7 @@ static int push_config(struct push *p, const struct digest *layer, struct image_
     memset(ret, 0, sizeof(*ret));
     INSIST(str_copy(ret->media_type, sizeof(ret->media_type), STR(IMAGE_TYPE_OCI_CONFIG)) == 0);
     ret->size = text.len;
-    rc = rc == 0 ? digest_of(DIGEST_SHA256, text.data, text.len, &ret->digest) : rc;
+    (void)digest_of(DIGEST_SHA256, text.data, text.len, &ret->digest);
     if (rc != 0) {
         return err_set(e, rc, "cannot create the image's configuration");
     }

@@ -420,16 +420,14 @@ static int check_document(struct fetch_job *job, struct err *e)
     struct str text = buf_str(&doc->text);
     const struct digest *want = doc->digest.algo != DIGEST_NONE ? &doc->digest : &job->said;
     struct digest got;
-    int r = digest_of(want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256, text.p, text.n, &got);
-    if (r == 0 && want->algo != DIGEST_NONE && !digest_eq(want, &got)) {
+    (void)digest_of(want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256, text.p, text.n, &got);
+    if (want->algo != DIGEST_NONE && !digest_eq(want, &got)) {
         char a[DIGEST_TEXT_CAP];
         char b[DIGEST_TEXT_CAP];
         return err_say(e, -EBADMSG, "digest mismatch: expected %s, received %s",
                        digest_format(want, a), digest_format(&got, b));
     }
-    if (r == 0) {
-        r = image_manifest_parse(text, str_of(job->type), &doc->m, e);
-    }
+    int r = image_manifest_parse(text, str_of(job->type), &doc->m, e);
     if (r == 0) {
         doc->digest = got;
         doc->parsed = true;

@@ -616,7 +616,7 @@ static struct image_fetch_blob *blob_new(struct image_fetcher *f, const struct i
     b->file = image_blob_file_new(scope_of(b), f->store, repository, d->digest.algo);
     digest_format(&d->digest, b->text);
     blob_key(d, b->key);
-    if (b->file == NULL || map_add(&f->blobs, str_of(b->key), b) < 0) {
+    if (map_add(&f->blobs, str_of(b->key), b) < 0) {
         scope_end(scope_of(b));
         return NULL;
     }

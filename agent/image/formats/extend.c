@@ -6,15 +6,13 @@
 
 static int finish(struct image_document *d, struct err *e)
 {
-    int rc = buf_error(&d->text);
-
-    if (rc == -ENOBUFS) {
+    if (buf_error(&d->text) != 0) {
         return err_say(e, -E2BIG, "the new image's config, manifest or index has over %zu bytes",
                        d->text.max);
     }
     d->blob.size = d->text.len;
-    rc = rc != 0 ? rc : digest_of(DIGEST_SHA256, d->text.data, d->text.len, &d->blob.digest);
-    return rc == 0 ? 0 : err_set(e, rc, "cannot write the new image's config, manifest or index");
+    (void)digest_of(DIGEST_SHA256, d->text.data, d->text.len, &d->blob.digest);
+    return 0;
 }
 
 /* ---- the configuration ---- */

@@ -248,8 +248,9 @@ int image_decompress_stream(int in_fd, int out_fd, enum digest_algo algo,
 {
     uint8_t AUTO_MEM *in = mem_try_alloc(IN_SIZE);
     uint8_t AUTO_MEM *out = mem_try_alloc(OUT_SIZE);
-    struct digest_ctx AUTO_DIGEST_CTX *digest = NULL;
-    if (in == NULL || out == NULL || (algo != DIGEST_NONE && digest_ctx_new(algo, &digest) < 0)) {
+    struct digest_ctx AUTO_DIGEST_CTX *digest =
+        algo != DIGEST_NONE ? digest_ctx_try_new(algo) : NULL;
+    if (in == NULL || out == NULL || (algo != DIGEST_NONE && digest == NULL)) {
         return err_set(e, -ENOMEM, "cannot decompress a layer");
     }
     struct inflater f = {

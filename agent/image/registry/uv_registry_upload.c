@@ -285,7 +285,7 @@ static struct image_upload *upload_new(struct image_reg_op *op)
     memcpy(u->id, job->upload, sizeof(u->id));
     memcpy(u->repo, job->route.ref.repository, sizeof(u->repo));
     u->file = image_blob_file_new(scope_of(u), r->store, u->repo, job->algo);
-    if (u->file == NULL || map_add(&r->sessions, str_of(u->id), u) < 0) {
+    if (map_add(&r->sessions, str_of(u->id), u) < 0) {
         scope_end(scope_of(u));
         return NULL;
     }

@@ -49,7 +49,8 @@ struct image_blob_file *image_blob_file_new(struct scope *scope, struct image_st
     f->algo = algo;
     str_copy(f->repository, sizeof(f->repository), str_of(repository));
     buf_init(&f->chunk, IMAGE_FILL_CAP);
-    return digest_ctx_new(algo, &f->hash) == 0 ? f : NULL;
+    f->hash = digest_ctx_new(algo);
+    return f;
 }
 
 static int find_room(struct image_blob_file *f)
@@ -97,11 +98,8 @@ void image_blob_file_write(void *file)
  * than the hash computed while writing. */
 static int rehash(struct image_blob_file *f)
 {
-    struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;
+    struct digest_ctx AUTO_DIGEST_CTX *ctx = digest_ctx_new(f->want.algo);
     char AUTO_MEM *bytes = mem_alloc(REHASH_BYTES);
-    if (digest_ctx_new(f->want.algo, &ctx) < 0) {
-        return err_set(&f->error, -ENOMEM, "cannot hash an upload");
-    }
     for (uint64_t at = 0; at < f->size;) {
         ssize_t n = sys_pread_full(f->fd, bytes, REHASH_BYTES, at);
         if (n <= 0) {

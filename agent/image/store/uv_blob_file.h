@@ -33,7 +33,7 @@ struct image_blob_file {
 };
 
 /* Allocates the struct in `scope`, which must be a descendant of the store's scope. It does not
- * create the file. Returns NULL if out of memory. */
+ * create the file. */
 struct image_blob_file *image_blob_file_new(struct scope *scope, struct image_store *store,
                                             const char *repository, enum digest_algo algo);
 /* Work functions for SCOPE_WORK(). open creates the file. write appends `chunk` and empties it.
