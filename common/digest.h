@@ -37,8 +37,10 @@ const char *digest_algo_name(enum digest_algo algo); /* "sha256"; "none" */
 int digest_parse(struct str s, struct digest *ret, struct err *e);
 /* The text form; "" for DIGEST_NONE. Returns dst. */
 char *digest_format(const struct digest *d, char dst[DIGEST_TEXT_CAP]);
+#define DIGEST_TEXT(d) digest_format(d, (char[DIGEST_TEXT_CAP]){})
 /* Only the hex digits. Returns dst. */
 char *digest_hex(const struct digest *d, char dst[DIGEST_TEXT_CAP]);
+#define DIGEST_HEX_TEXT(d) digest_hex(d, (char[DIGEST_TEXT_CAP]){})
 bool digest_eq(const struct digest *a, const struct digest *b);
 int digest_cmp(const struct digest *a, const struct digest *b); /* a total order */
 

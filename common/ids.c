@@ -77,7 +77,7 @@ int64_t ulid_behind(struct ulid first, struct ulid id)
     return memcmp(first.b, id.b, 10) == 0 && n >= 0 ? n : -1;
 }
 
-void ulid_format(struct ulid id, char dst[ULID_TEXT_CAP])
+char *ulid_format(struct ulid id, char dst[ULID_TEXT_CAP])
 {
     uint64_t hi = get_be(id.b, 8);
     uint64_t lo = get_be(id.b + 8, 8);
@@ -87,6 +87,7 @@ void ulid_format(struct ulid id, char dst[ULID_TEXT_CAP])
         hi >>= 5;
     }
     dst[ULID_TEXT_LEN] = '\0';
+    return dst;
 }
 
 static int ulid_digit(char c)

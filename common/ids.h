@@ -35,7 +35,8 @@ struct ulid ulid_plus(struct ulid id, int64_t n);
 struct ulid ulid_first_at(uint64_t ms); /* no id of that millisecond is lower */
 /* How many ids behind `first` this one is; -1: it is of another row, or before. */
 int64_t ulid_behind(struct ulid first, struct ulid id);
-void ulid_format(struct ulid id, char dst[ULID_TEXT_CAP]);
+char *ulid_format(struct ulid id, char dst[ULID_TEXT_CAP]); /* returns dst */
+#define ULID_TEXT(id) ulid_format(id, (char[ULID_TEXT_CAP]){})
 int ulid_parse(struct str s, struct ulid *ret); /* 26 characters, either case; -EINVAL */
 /* The same 128 bits written as a UUID, as Lambda's clients expect an id. */
 void ulid_format_uuid(struct ulid id, char dst[UUID_TEXT_CAP]);
@@ -55,6 +56,7 @@ struct str ulid_key(const struct ulid *id); /* its bytes, for a map; good as lon
 
 /* "2026-11-23T08:36:23.123456Z" from microseconds since 1970; years 1970 to 9999. Returns dst. */
 char *time_format(int64_t unix_us, char dst[TIME_TEXT_CAP]);
+#define TIME_TEXT(unix_us) time_format(unix_us, (char[TIME_TEXT_CAP]){})
 /* RFC 3339 with Z or an offset; -EINVAL. */
 int time_parse(struct str s, int64_t *ret_unix_us);
 /* The same, or the start of a day in UTC ("2026-11-23"), or a duration before now ("10m"). */

@@ -374,11 +374,10 @@ void json_w_null(struct json_w *w)
 
 void json_w_time(struct json_w *w, int64_t unix_us)
 {
-    char text[TIME_TEXT_CAP];
     if (unix_us == 0) {
         json_w_null(w);
     } else {
-        json_w_cstr(w, time_format(unix_us, text));
+        json_w_cstr(w, TIME_TEXT(unix_us));
     }
 }
 
@@ -557,8 +556,5 @@ void json_format(struct buf *out, const struct json *v)
 
 void json_kv_ulid(struct json_w *w, const char *key, struct ulid id)
 {
-    char text[ULID_TEXT_CAP];
-
-    ulid_format(id, text);
-    json_kv_cstr(w, key, text);
+    json_kv_cstr(w, key, ULID_TEXT(id));
 }

@@ -146,14 +146,12 @@ bool jwt_has_audience(const struct jwt *t, struct str audience)
 
 int jwt_check_times(const struct jwt *t, int64_t now_us, struct err *e)
 {
-    char time[TIME_TEXT_CAP];
-
     if (now_us >= t->expires_us) {
-        return err_say(e, -EACCES, "the JWT has expired at %s", time_format(t->expires_us, time));
+        return err_say(e, -EACCES, "the JWT has expired at %s", TIME_TEXT(t->expires_us));
     }
     if (now_us < t->not_before_us - INT64_C(1000000) * JWT_CLOCK_SKEW_S) {
         return err_say(e, -EACCES, "the JWT is not valid before %s: check this node's clock",
-                       time_format(t->not_before_us, time));
+                       TIME_TEXT(t->not_before_us));
     }
     return 0;
 }

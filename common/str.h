@@ -92,6 +92,8 @@ int str_unhex(struct str s, void *dst, size_t n);
 /* "1.5 GiB", "512 B"; "2.4 ms", "1m 30s". Cut to cap. Return dst. */
 char *str_fmt_size(char *dst, size_t cap, uint64_t bytes);
 char *str_fmt_duration(char *dst, size_t cap, uint64_t us);
+#define STR_SIZE_TEXT(bytes) str_fmt_size((char[32]){}, 32, bytes)
+#define STR_DURATION_TEXT(us) str_fmt_duration((char[32]){}, 32, us)
 
 /* Is it a name as jobs, secrets, volumes and caches have them? */
 enum { STR_NAME_MAX = 63 };

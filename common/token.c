@@ -412,17 +412,16 @@ int token_table_parse(const char *name, struct str text, struct token_table **re
 void token_line_write(struct buf *out, const struct token *t)
 {
     char hex[2 * TOKEN_HASH_BYTES + 1];
-    char time[TIME_TEXT_CAP];
     (void)buf_addf(out, "%s ", t->name);
     token_scopes_write(out, t->scopes);
     if (t->prefix[0] != '\0') {
         (void)buf_addf(out, " %s=%s", t->tenant ? "tenant" : "prefix", t->prefix);
     }
     if (t->expires_us != 0) {
-        (void)buf_addf(out, " expires=%s", time_format(t->expires_us, time));
+        (void)buf_addf(out, " expires=%s", TIME_TEXT(t->expires_us));
     }
     if (t->created_us != 0) {
-        (void)buf_addf(out, " created=%s", time_format(t->created_us, time));
+        (void)buf_addf(out, " created=%s", TIME_TEXT(t->created_us));
     }
     if (t->by[0] != '\0') {
         (void)buf_addf(out, " by=%s", t->by);

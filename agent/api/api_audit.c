@@ -7,10 +7,9 @@
 
 void api_audit_write(struct buf *out, const struct api_audit_record *r)
 {
-    char id[ULID_TEXT_CAP];
     struct json_w w;
 
-    ulid_format(r->id, id);
+    const char *id = ULID_TEXT(r->id);
     json_w_begin(&w, out);
     json_kv_cstr(&w, "id", id);
     json_kv_time(&w, "at", r->at_us);

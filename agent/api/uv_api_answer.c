@@ -92,13 +92,10 @@ void api_check_result(struct api_call *c, const struct run *run)
 
 int api_begin_result(struct api_call *c)
 {
-    char id[ULID_TEXT_CAP];
-
     if (c->partial.state == NULL) {
         return 200;
     }
-    ulid_format(c->partial.run, id);
-    http_res_header(c->req, "Agent-Run", id);
+    http_res_header(c->req, "Agent-Run", ULID_TEXT(c->partial.run));
     http_res_header(c->req, "Agent-State", c->partial.state);
     return 409;
 }

@@ -202,11 +202,10 @@ static void act_done(struct api *a, const struct http_req *req, int status, stru
 void api_audit_accepted(struct api_call *c, const struct run *run, int status)
 {
     char made[32 + ULID_TEXT_CAP];
-    char id[ULID_TEXT_CAP];
 
     if (http_req_mark(c->req) >= RECORD_DUE) {
         (void)snprintf(made, sizeof made, "/v1/%s/%s", run_is_batch(run) ? "batches" : "runs",
-                       base_id_text(run->id, id));
+                       ULID_TEXT(run->id));
         act_done(c->api, c->req, status, str_of(made));
     }
     http_req_set_mark(c->req, RECORD_WRITTEN);

@@ -299,11 +299,10 @@ static const struct token *token_of(struct api_call *c, struct token *unlisted)
 static void admit_run(struct api_call *c)
 {
     const struct api_socket *s = c->socket;
-    char id[ULID_TEXT_CAP];
 
     c->caller = (struct caller){ .lacks = TOKEN_ALL & ~(unsigned)(TOKEN_CALL | TOKEN_READ) };
     (void)snprintf(c->caller.name, sizeof c->caller.name, API_RUN_CALLER "%s",
-                   base_id_text(s->caller.run, id));
+                   ULID_TEXT(s->caller.run));
     (void)str_copy(c->caller.prefix, sizeof c->caller.prefix,
                    str_of(base_tenant_of(c->api->node, str_of(s->job))));
     c->caller.tenant = c->caller.prefix[0] != '\0';

@@ -114,7 +114,6 @@ static void add_request_headers(const struct api_call *c, struct http_call *up)
 {
     const struct api_socket *s = c->socket;
     const char *address = http_req_peer(c->req);
-    char id[ULID_TEXT_CAP];
 
     for (size_t i = 0; i < c->head->headers_len; i++) {
         const struct http1_header *h = &c->head->headers[i];
@@ -131,7 +130,7 @@ static void add_request_headers(const struct api_call *c, struct http_call *up)
                       c->api->tokens != NULL ? API_CLIENT_NEEDS_TOKEN : '-',
                       STR_ARG(http1_header(c->head, "Host")));
     if (s != NULL) {
-        http_call_headerf(up, API_CLIENT_RUN_HEADER, "%s %s %s %s", base_id_text(s->caller.run, id),
+        http_call_headerf(up, API_CLIENT_RUN_HEADER, "%s %s %s %s", ULID_TEXT(s->caller.run),
                           s->is_worker ? "worker" : "run", s->job, s->submits);
     }
     peer_add_node_header(c->api->node, up);

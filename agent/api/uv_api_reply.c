@@ -63,7 +63,6 @@ static void on_located(void *arg, const struct answer_error *error, struct str o
     struct api_call *c = arg;
     const struct replay *r = c->state;
     const struct member *m = error == NULL ? member_find(c->api->node, owner) : NULL;
-    char id[ULID_TEXT_CAP];
     char target[128 + 3 * API_TYPE_CAP];
 
     /* Pool: each token prefix gets only its share of the relayed responses. */
@@ -72,8 +71,7 @@ static void on_located(void *arg, const struct answer_error *error, struct str o
         return;
     }
     size_t len = (size_t)snprintf(
-        target, sizeof target,
-        "/v1/peer/reply/%s?form=%d&wait_ms=%llu&text=", base_id_text(r->run.id, id),
+        target, sizeof target, "/v1/peer/reply/%s?form=%d&wait_ms=%llu&text=", ULID_TEXT(r->run.id),
         (int)r->reply.form, (unsigned long long)r->reply.wait_ms);
     for (const char *p = r->reply.text; *p != '\0'; p++) {
         len += (size_t)snprintf(target + len, sizeof target - len, "%%%02X", (unsigned char)*p);

@@ -245,13 +245,12 @@ static void job_came(void *arg, const struct answer_error *error, const struct j
     const struct http_server_handler handler = { .on_request = on_request,
                                                  .on_answer = on_answer,
                                                  .arg = s };
-    char id[ULID_TEXT_CAP];
 
     if (error != NULL || s->caller.token[0] == '\0' || !take_rights(s, job) ||
         http_server_start(s->api->loop->uv, fd_take(&s->fd), &options, &handler, &s->server,
                           NULL) != 0) {
         log_warn("cannot offer the node's API inside the sandbox of run %s",
-                 base_id_text(s->caller.run, id));
+                 ULID_TEXT(s->caller.run));
         socket_close(s, 0);
     }
 }

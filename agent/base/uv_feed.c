@@ -132,8 +132,7 @@ void feed_event_end(struct node *n)
 
 static void feed_record(struct node *n, const char *type, const struct run *run)
 {
-    char id[ULID_TEXT_CAP];
-    struct json_w *w = feed_event_begin(n, type, base_id_text(run->id, id), run->job);
+    struct json_w *w = feed_event_begin(n, type, ULID_TEXT(run->id), run->job);
 
     if (w != NULL) {
         run_to_json(w, run);
@@ -144,9 +143,8 @@ static void feed_record(struct node *n, const char *type, const struct run *run)
 void feed_run(struct node *n, const struct run *run)
 {
     char type[TYPE_CAP];
-    char id[ULID_TEXT_CAP];
 
-    ulid_format(run->id, id);
+    const char *id = ULID_TEXT(run->id);
     if (run->state == RUN_QUEUED && run->attempt == 1 && run->trigger != RUN_TRIGGER_API) {
         struct json_w *w = feed_event_begin(n, "agent.trigger.fired", id, run->job);
         if (w != NULL) {

@@ -99,11 +99,10 @@ bool cli_is_image(struct str name)
 void cli_image_format(struct buf *out, struct str said, const struct image_ref *ref)
 {
     struct str host = image_ref_host(said);
-    char text[IMAGE_REF_CAP];
     if (host.n > 0) {
         (void)buf_addf(out, "%.*s/", STR_ARG(host));
     }
-    (void)buf_adds(out, image_ref_format(ref, text));
+    (void)buf_adds(out, IMAGE_REF_TEXT(ref));
 }
 
 struct str cli_image_strip(struct str image)

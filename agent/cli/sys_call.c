@@ -3,12 +3,23 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/form.h"
+#include "common/insist.h"
 
 void cli_target(struct buf *target, const char *before, struct str name, const char *after)
 {
     (void)buf_adds(target, before);
     form_encode(target, name);
     (void)buf_adds(target, after);
+}
+
+const char *cli_target_format(const char *before, struct str name, const char *after,
+                              char dst[CLI_TARGET_MAX + 1])
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+
+    cli_target(&target, before, name, after);
+    INSIST(str_copy(dst, CLI_TARGET_MAX + 1, buf_str(&target)) == 0);
+    return dst;
 }
 
 void cli_target_add(struct buf *target, const char *name, const char *value)

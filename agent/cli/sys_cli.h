@@ -347,6 +347,11 @@ void cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP]);
 
 /* Appends before, the URL-escaped name, and after; e.g. "/v1/jobs/" NAME "/runs". */
 void cli_target(struct buf *target, const char *before, struct str name, const char *after);
+/* The same as an expression, whose text lasts until the end of the enclosing block. */
+const char *cli_target_format(const char *before, struct str name, const char *after,
+                              char dst[CLI_TARGET_MAX + 1]);
+#define CLI_TARGET(before, name, after) \
+    cli_target_format(before, name, after, (char[CLI_TARGET_MAX + 1]){})
 /* Appends name=value to the query of the URL in target; nothing if value is NULL. */
 void cli_target_add(struct buf *target, const char *name, const char *value);
 /* Appends a command-line option's value to the query of the URL in target, under the option's name;

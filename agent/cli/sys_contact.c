@@ -69,18 +69,17 @@ static int take_followed_data(void *arg, struct str data, struct err *e)
 
 static int pump_and_poll(struct cli_ctx *ctx, struct followed *f, const char *run, struct err *e)
 {
-    AUTO_BUF struct buf record = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *state = NULL;
     int rc = 0;
 
-    cli_target(&record, "/v1/runs/", str_of(run), "");
+    const char *record = CLI_TARGET("/v1/runs/", str_of(run), "");
     while ((rc = cli_http_pump(f->h, take_followed_data, f, e)) == 0) {
         struct pollfd p = { .fd = cli_http_fd(f->h), .events = POLLIN };
         if (cli_http_pending(f->h) || poll(&p, 1, CLI_SILENCE_MS / 10) != 0 ||
             !cli_contact_is_due(f->contact)) {
             continue;
         }
-        cli_contact_poll(ctx, f->contact, buf_cstr(&record), &state);
+        cli_contact_poll(ctx, f->contact, record, &state);
         if (cli_http_is_at_former_node(f->h) || cli_contact_is_lost(f->contact)) {
             return err_say(e, -ETIMEDOUT, "the node has stopped answering");
         }

@@ -61,6 +61,7 @@ bool gossip_addr_same(const struct gossip_addr *a, const struct gossip_addr *b);
 enum { GOSSIP_ADDR_TEXT_CAP = 64 };
 /* Formats an address as "10.0.0.1:7946" or "[fd00::1]:7946", or "-" for none. Returns dst. */
 const char *gossip_addr_format(const struct gossip_addr *a, char dst[GOSSIP_ADDR_TEXT_CAP]);
+#define GOSSIP_ADDR_TEXT(a) gossip_addr_format(a, (char[GOSSIP_ADDR_TEXT_CAP]){})
 /* Parses what gossip_addr_format() writes: IP addresses only, no host names. Returns 0 or -EINVAL.
  */
 int gossip_addr_parse(struct str s, struct gossip_addr *ret);

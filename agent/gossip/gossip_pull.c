@@ -464,9 +464,7 @@ static void reconnect_due(struct gossip *g)
 static void remember_line(struct buf *b, struct str name, const struct gossip_addr *addr,
                           int64_t since_s)
 {
-    char text[GOSSIP_ADDR_TEXT_CAP];
-    (void)buf_addf(b, "%.*s %s %lld\n", STR_ARG(name), gossip_addr_format(addr, text),
-                   (long long)since_s);
+    (void)buf_addf(b, "%.*s %s %lld\n", STR_ARG(name), GOSSIP_ADDR_TEXT(addr), (long long)since_s);
 }
 
 void gossip_remember(struct gossip *g)

@@ -80,13 +80,12 @@ static void report(struct gossip_shell *s, const struct gossip_effect *fx)
 
 static void log_member(const struct gossip_effect *fx)
 {
-    char addr[GOSSIP_ADDR_TEXT_CAP];
     const struct gossip_view *v = &fx->member;
     bool loud =
         fx->change == GOSSIP_JOINED || fx->change == GOSSIP_DIED || fx->change == GOSSIP_WENT;
 
     log_write(loud ? LOG_INFO : LOG_DEBUG, "member '%.*s' (%s) %s", STR_ARG(v->name),
-              gossip_addr_format(&v->addr, addr), gossip_change_name(fx->change));
+              GOSSIP_ADDR_TEXT(&v->addr), gossip_change_name(fx->change));
 }
 
 static void report_mismatch(const struct gossip_shell *s, enum gossip_mismatch why)
@@ -98,10 +97,9 @@ static void report_mismatch(const struct gossip_shell *s, enum gossip_mismatch w
 
 static void log_note(const struct gossip_effect *fx)
 {
-    char addr[GOSSIP_ADDR_TEXT_CAP];
     struct str name = fx->member.name;
 
-    (void)gossip_addr_format(&fx->to, addr);
+    const char *addr = GOSSIP_ADDR_TEXT(&fx->to);
     switch (fx->note) {
     case GOSSIP_NOTE_CONFLICT:
         log_warn("gossip: two nodes use the name '%.*s'; the other is at %s", STR_ARG(name), addr);
@@ -280,7 +278,6 @@ static void on_tick(struct loop_timer *t)
 void gossip_shell_dropped(struct gossip_shell *s, enum gossip_peel why,
                           const struct gossip_addr *from)
 {
-    char addr[GOSSIP_ADDR_TEXT_CAP];
     unsigned more = 0;
 
     s->peel_drops[why]++;
@@ -289,7 +286,7 @@ void gossip_shell_dropped(struct gossip_shell *s, enum gossip_peel why,
     }
     if (log_limit_ok(&s->drop_log, loop_now_ms(s->loop), &more)) {
         log_warn("gossip: bytes from %s were dropped: %s (%u more drops were not logged)",
-                 gossip_addr_format(from, addr),
+                 GOSSIP_ADDR_TEXT(from),
                  why == GOSSIP_PEEL_CRYPT   ? "no key of gossip.key_file opens them"
                  : why == GOSSIP_PEEL_LABEL ? "they have another gossip.label"
                                             : gossip_peel_name(why),
@@ -460,7 +457,6 @@ static void shell_closed(struct loop_owner *o)
 int gossip_shell_start(const struct gossip_options *opt, struct gossip_shell **ret, struct err *e)
 {
     struct gossip_shell *s = NULL;
-    char addr[GOSSIP_ADDR_TEXT_CAP];
     struct gossip_view self;
     int rc = shell_new(opt, &s, e);
 
@@ -488,8 +484,7 @@ int gossip_shell_start(const struct gossip_options *opt, struct gossip_shell **r
     struct gossip_event ev = { .type = GOSSIP_EV_TICK };
     (void)gossip_shell_step(s, &ev);
     if (gossip_find(s->core, str_of(opt->name), &self)) {
-        log_info("gossip: this node's address is %s; traffic is %s",
-                 gossip_addr_format(&self.addr, addr),
+        log_info("gossip: this node's address is %s; traffic is %s", GOSSIP_ADDR_TEXT(&self.addr),
                  s->layers.keys != NULL ? "encrypted" : "not encrypted");
     }
     *ret = s;

@@ -59,12 +59,11 @@ static void meta_json(struct json_w *w, const struct gossip_view *v)
 
 static void member_json(const struct gossip_shell *s, struct json_w *w, const struct gossip_view *v)
 {
-    char addr[GOSSIP_ADDR_TEXT_CAP];
     uint64_t now = loop_now_ms(s->loop);
 
     json_w_obj(w);
     json_kv_str(w, "name", v->name);
-    json_kv_cstr(w, "address", gossip_addr_format(&v->addr, addr));
+    json_kv_cstr(w, "address", GOSSIP_ADDR_TEXT(&v->addr));
     json_kv_cstr(w, "state", gossip_state_name(v->state));
     json_kv_u64(w, "incarnation", v->incarnation);
     json_kv_bool(w, "self", v->self);

@@ -55,6 +55,7 @@ struct str image_ref_host(struct str s);
 int image_ref_parse(struct str s, struct image_ref *ret, struct err *e);
 /* Writes "repository:tag@digest", omitting the parts that ref does not have. Returns dst. */
 char *image_ref_format(const struct image_ref *ref, char dst[IMAGE_REF_CAP]);
+#define IMAGE_REF_TEXT(ref) image_ref_format(ref, (char[IMAGE_REF_CAP]){})
 /* The tag of an image that is made from a job's `code` is this prefix and the first digits of the
  * image's digest. The prefix tells apart the tags of jobs that share a repository. */
 enum { IMAGE_CODE_TAG_DIGITS = 12 };
@@ -251,6 +252,7 @@ int image_layout_check(struct str text, struct err *e);
 /* Writes a blob's path in an OCI layout, "blobs/sha256/<hex>". Returns dst. */
 enum { IMAGE_BLOB_PATH_CAP = 16 + 2 * DIGEST_BYTES_MAX };
 char *image_layout_blob(const struct digest *d, char dst[IMAGE_BLOB_PATH_CAP]);
+#define IMAGE_BLOB_PATH_TEXT(d) image_layout_blob(d, (char[IMAGE_BLOB_PATH_CAP]){})
 
 /* Writes an OCI image configuration for this platform that lists only the layers, by the digests of
  * their uncompressed bytes. It has no command, so the job must give one. Returns 0 or buf_error().

@@ -107,13 +107,12 @@ static void write_msg(struct json_w *w, const struct run *run)
 {
     const bool failed = (BIT(run->state) & RUN_STATES_FAILED) != 0;
     char text[RUN_DETAIL_CAP] = "";
-    char size[32];
 
     if (run->progress.text[0] != '\0' || !failed) {
         (void)snprintf(text, sizeof text, "%s", run->progress.text);
     } else if (run->reason == RUN_REASON_OOM) {
         (void)snprintf(text, sizeof text, "out of memory at %s",
-                       str_fmt_size(size, sizeof size, run->limits.memory_bytes));
+                       STR_SIZE_TEXT(run->limits.memory_bytes));
     } else if (run->detail[0] != '\0') {
         (void)snprintf(text, sizeof text, "%s", run->detail);
     } else if (run->reason == RUN_REASON_EXIT) {

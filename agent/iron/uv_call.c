@@ -216,8 +216,6 @@ void iron_ask_done(void *arg, struct http_call *up, int rc, int status, const ch
 
 static void show_rights(const struct iron_call *c, enum iron_rights rights)
 {
-    char parent[ULID_TEXT_CAP];
-
     if (rights == IRON_AS_PUSHER) {
         http_call_header(c->up, "Authorization", API_INNER_SCHEME "push iron");
     } else if (c->project.of_task ||
@@ -228,7 +226,7 @@ static void show_rights(const struct iron_call *c, enum iron_rights rights)
         http_call_headerf(c->up, "Authorization", "Bearer %s", c->token_text);
     }
     if (c->project.of_task) {
-        http_call_header(c->up, "Agent-Parent", base_id_text(c->caller, parent));
+        http_call_header(c->up, "Agent-Parent", ULID_TEXT(c->caller));
     }
 }
 

@@ -153,7 +153,6 @@ static int make_documents(struct iron_call *c, const char *job, char dst[RUN_IMA
 {
     struct iron_pushing *x = c->pushing;
     const struct iron_package_job *p = x->package;
-    char hex[DIGEST_TEXT_CAP];
     const int rc = iron_package_image(json_root(p->base_manifest), json_root(p->base_config),
                                       json_root(c->body), p->layers, &x->image, e);
 
@@ -161,7 +160,7 @@ static int make_documents(struct iron_call *c, const char *job, char dst[RUN_IMA
         return rc == -E2BIG ? -EINVAL : rc;
     }
     (void)snprintf(dst, RUN_IMAGE_CAP, "%.64siron-packages:%.64s-%.16s", c->project.prefix, job,
-                   digest_hex(&x->image.manifest.blob.digest, hex));
+                   DIGEST_HEX_TEXT(&x->image.manifest.blob.digest));
     return image_ref_parse(str_of(dst), &x->ref, e) != 0
                ? err_prefix(e, "the token's prefix is not valid at the start of a repository name")
                : 0;

@@ -107,13 +107,11 @@ static void ask_page(struct iron_call *c, const char *after)
 static int filter_time(const struct json *query, const char *key, const char *name, uint64_t plus_s,
                        struct buf *out, struct err *e)
 {
-    char text[TIME_TEXT_CAP];
     uint64_t seconds = 0;
     const int rc = iron_read_count(query, key, (uint64_t)TIME_MAX_S * 4, &seconds, e);
 
     if (seconds != 0) {
-        (void)buf_addf(out, "&%s=%s", name,
-                       time_format((int64_t)(seconds + plus_s) * 1000000, text));
+        (void)buf_addf(out, "&%s=%s", name, TIME_TEXT((int64_t)(seconds + plus_s) * 1000000));
     }
     return rc;
 }

@@ -9,9 +9,7 @@ enum { TARGET_CAP = 96 };
 /* Builds the target "/v1/runs/ID" followed by `more`. */
 static const char *run_target(const struct iron_call *c, const char *more, char dst[TARGET_CAP])
 {
-    char id[ULID_TEXT_CAP];
-
-    (void)snprintf(dst, TARGET_CAP, "/v1/runs/%s%s", base_id_text(c->run.id, id), more);
+    (void)snprintf(dst, TARGET_CAP, "/v1/runs/%s%s", ULID_TEXT(c->run.id), more);
     return dst;
 }
 

@@ -17,12 +17,10 @@ enum { KIND_INTERNAL = 1, KIND_CONSUMER = 5, STATUS_ERROR = 2, FLAG_SAMPLED = 1 
  * whose id is not passed on to the job or to other runs. */
 static void span_id(const struct run *r, const char *what, uint32_t number, char *ret_hex)
 {
-    char id[ULID_TEXT_CAP];
     char text[ULID_TEXT_CAP + 32];
     struct digest d;
 
-    ulid_format(r->id, id);
-    (void)snprintf(text, sizeof text, "%s %s %" PRIu32, id, what, number);
+    (void)snprintf(text, sizeof text, "%s %s %" PRIu32, ULID_TEXT(r->id), what, number);
     (void)digest_of(DIGEST_SHA256, text, strlen(text), &d);
     str_hex(ret_hex, d.b, RUN_SPAN_BYTES);
 }
@@ -149,10 +147,7 @@ static void attribute_seconds(struct json_w *w, const char *key, uint64_t us)
 
 static void attribute_id(struct json_w *w, const char *key, struct ulid id)
 {
-    char text[ULID_TEXT_CAP];
-
-    ulid_format(id, text);
-    attribute_text(w, key, text);
+    attribute_text(w, key, ULID_TEXT(id));
 }
 
 static void end_attributes(struct json_w *w, const struct run *r)

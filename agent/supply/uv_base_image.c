@@ -27,19 +27,15 @@ struct base_image {
 
 static void fail(struct base_image *x, int rc, const char *why)
 {
-    char name[IMAGE_REF_CAP];
-
     query_refuse(x->query, rc == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_UNKNOWN_IMAGE,
-                 "base image '%s': %s", image_ref_format(&x->ref, name), why);
+                 "base image '%s': %s", IMAGE_REF_TEXT(&x->ref), why);
 }
 
 static void refuse_to_fetch(struct base_image *x)
 {
-    char name[IMAGE_REF_CAP];
-
     query_refuse(x->query, ANSWER_CONFLICT,
                  "base image '%s' would have to be fetched, which needs the scope push",
-                 image_ref_format(&x->ref, name));
+                 IMAGE_REF_TEXT(&x->ref));
 }
 
 /* ---- the platforms of the cluster ---- */

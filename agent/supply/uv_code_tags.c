@@ -46,10 +46,8 @@ static int compare_newest_first(const void *a, const void *b)
  * tag's digest. */
 static bool is_of_kind(struct str rest, const char *kind, const struct digest *digest)
 {
-    char hex[DIGEST_TEXT_CAP];
-
     return kind[0] == '\0'
-               ? str_eq(rest, (struct str){ digest_hex(digest, hex), IMAGE_CODE_TAG_DIGITS })
+               ? str_eq(rest, (struct str){ DIGEST_HEX_TEXT(digest), IMAGE_CODE_TAG_DIGITS })
                : str_starts(rest, kind) && rest.n == strlen(kind) + IMAGE_INSTALL_TAG_DIGITS;
 }
 

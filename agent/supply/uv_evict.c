@@ -118,7 +118,6 @@ static void evict_image(struct node *n, struct supply_spare *s)
 {
     struct supply_evict *x = n->supply->evict;
     struct supply_image *img = supply_room_find_cached(n, s);
-    char name[IMAGE_REF_CAP];
 
     if (img != NULL && img->refs != 0) {
         img->is_leaving = true;
@@ -126,7 +125,7 @@ static void evict_image(struct node *n, struct supply_spare *s)
         return; /* a later tick finds the image without references */
     }
     log_info("the disk lacks room: evicting image %s, which can be fetched again",
-             image_ref_format(&s->ref, name));
+             IMAGE_REF_TEXT(&s->ref));
     if (img != NULL) {
         supply_forget(n, img);
     }

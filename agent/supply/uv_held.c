@@ -32,10 +32,7 @@ struct supply_held {
 static struct str image_name(char dst[IMAGE_REF_CAP], const char *repository,
                              const struct digest *d)
 {
-    char text[DIGEST_TEXT_CAP];
-
-    (void)snprintf(dst, IMAGE_REF_CAP, "%.*s@%s", IMAGE_NAME_MAX, repository,
-                   digest_format(d, text));
+    (void)snprintf(dst, IMAGE_REF_CAP, "%.*s@%s", IMAGE_NAME_MAX, repository, DIGEST_TEXT(d));
     return str_of(dst);
 }
 

@@ -189,7 +189,6 @@ void supply_unpack_early(void *node, const struct digest *blob, const struct dig
 
 void supply_unpack(struct node *n, struct supply_image *img)
 {
-    char text[DIGEST_TEXT_CAP];
     char why[ERR_TEXT_MAX];
 
     img->state = SUPPLY_UNPACKING;
@@ -204,7 +203,7 @@ void supply_unpack(struct node *n, struct supply_image *img)
         if (rc != 0) {
             img->state = SUPPLY_COLD;
             (void)snprintf(why, sizeof why, "layer %s of the image: %s",
-                           digest_format(&layer->digest, text), err_name(rc));
+                           DIGEST_TEXT(&layer->digest), err_name(rc));
             report(n, img, rc, why);
             return;
         }

@@ -170,7 +170,6 @@ static void on_confirmed(void *arg, const char *missing)
 static void on_pulled(void *arg, int rc, const struct image_fetched *got, const char *why)
 {
     struct refresh *r = arg;
-    char text[DIGEST_TEXT_CAP];
 
     r->pull = NULL;
     if (is_overtaken(r) || (rc != 0 && r->is_wanted_again)) {
@@ -179,7 +178,7 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
         fail_try(r, rc, why);
     } else {
         log_info("the tag %s has changed in its upstream registry, and names %s now", r->key,
-                 digest_format(&r->new, text));
+                 DIGEST_TEXT(&r->new));
         r->step = CONFIRMING;
         supply_tag_pulled(r->node, &r->ref, &r->new);
         if (!is_overtaken(r)) {

@@ -94,11 +94,8 @@ void supply_repair_end(struct node *n)
 
 static void failed(struct node *n, struct wanted *x, const char *why)
 {
-    char name[IMAGE_REF_CAP];
-
     if (x->failures != 0 && !x->wish.is_optional && base_may_warn(n)) {
-        log_warn("cannot copy image %s to this node: %s", image_ref_format(&x->wish.ref, name),
-                 why);
+        log_warn("cannot copy image %s to this node: %s", IMAGE_REF_TEXT(&x->wish.ref), why);
     }
     x->again_ms =
         loop_now_ms(n->loop) + backoff_get_pause_ms(++x->failures, AGAIN_MIN_MS, AGAIN_MAX_MS);
@@ -128,12 +125,11 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     struct supply_repair *r = n->supply->repair;
     struct wanted *x = wanted_find(r, r->fetching.hash);
     const struct image_ref by_digest = { .digest = r->fetching.ref.digest };
-    char text[DIGEST_TEXT_CAP];
 
     r->busy = false;
     r->next_ms = r->began_ms + got->bytes * 1000 / n->settings.cluster.repair_bytes_per_s;
     if (rc == 0) {
-        log_info("copied image %s to this node: %llu bytes", digest_format(&by_digest.digest, text),
+        log_info("copied image %s to this node: %llu bytes", DIGEST_TEXT(&by_digest.digest),
                  (unsigned long long)got->bytes);
         supply_fetched(n, &r->fetching.ref);
         if (r->fetching.is_named) {

@@ -202,17 +202,16 @@ static void on_pulled_resolved(void *arg, int status, struct image_resolved *ima
 static void on_pulled(void *arg, int rc, const struct image_fetched *got, const char *why)
 {
     struct resolving *x = arg;
-    char ref[IMAGE_REF_CAP];
 
     if (rc == 0) {
-        log_info("pulled %s: %u blobs, %llu bytes", image_ref_format(&x->ref, ref), got->blobs,
+        log_info("pulled %s: %u blobs, %llu bytes", IMAGE_REF_TEXT(&x->ref), got->blobs,
                  (unsigned long long)got->bytes);
         if (x->ref.digest.algo == DIGEST_NONE) {
             supply_tag_pulled(x->node, &x->ref, &got->digest);
         }
         image_store_resolve(x->node->images, scope_of(x), &x->ref, on_pulled_resolved, x);
     } else {
-        log_warn("cannot pull %s: %s", image_ref_format(&x->ref, ref), why);
+        log_warn("cannot pull %s: %s", IMAGE_REF_TEXT(&x->ref), why);
         resolve_failed(x, rc, why);
     }
 }
@@ -223,7 +222,6 @@ static bool is_superseded(const struct node *n, const struct image_ref *ref,
                           const struct image_resolved *here, struct err *e)
 {
     char key[TABLE_KEY_MAX + 1];
-    char text[DIGEST_TEXT_CAP];
     struct tag_state latest;
 
     if (ref->digest.algo != DIGEST_NONE || !supply_tag_key(ref, key) ||
@@ -238,7 +236,7 @@ static bool is_superseded(const struct node *n, const struct image_ref *ref,
         (void)err_say(e, -ENOENT,
                       "its tag names %s, which no reachable node holds: start a node that does, or "
                       "push it again",
-                      digest_format(&latest.digest, text));
+                      DIGEST_TEXT(&latest.digest));
     }
     return true;
 }

@@ -229,6 +229,7 @@ void http_link_lost(struct http_link *l, int rc, const char *fmt, ...)
 void http_link_reading(struct http_link *l);
 /* Formats "host:port" and the proxy, if any, for messages. Returns dst. */
 char *http_link_name(const struct http_place *p, char *dst, size_t cap);
+#define HTTP_LINK_TEXT(p) http_link_name(p, (char[HTTP_LINK_NAME_CAP]){}, HTTP_LINK_NAME_CAP)
 
 /* -- uv_http_answer.c -- */
 void http_link_pump(struct http_link *l);

@@ -101,13 +101,12 @@ static void on_end(struct http_link *l, bool more)
 static void on_close(struct http_link *l)
 {
     struct http_call *call = l->call;
-    char name[300];
     int rc = l->broken_rc;
     if (call == NULL) {
         http_link_lost(l, rc, "closed");
         return;
     }
-    (void)http_link_name(l->place, name, sizeof(name));
+    const char *name = HTTP_LINK_TEXT(l->place);
     if (l->state != HTTP_LINK_OPEN) {
         http_link_lost(l, rc == UV_EOF ? -ECONNRESET : rc, "%s %s: %s",
                        l->state == HTTP_LINK_HANDSHAKE ? "TLS with" : "connect to", name,
@@ -240,7 +239,6 @@ static void wait_update(struct http_link *l, bool progress)
 void http_link_timeout(struct http_due *due)
 {
     struct http_link *l = CONTAINER_OF(due, struct http_link, due);
-    char name[300];
     if (l->state == HTTP_LINK_OPEN && l->call == NULL) {
         http_link_break(l);
         return;
@@ -265,8 +263,7 @@ void http_link_timeout(struct http_due *due)
     };
     const char *what = l->state == HTTP_LINK_OPEN ? waits[l->wait] : stages[l->state];
     l->used = false; /* only calls on reused connections are retried; a timeout must not be */
-    http_link_lost(l, -ETIMEDOUT, "%s: waited too long for %s",
-                   http_link_name(l->place, name, sizeof(name)), what);
+    http_link_lost(l, -ETIMEDOUT, "%s: waited too long for %s", HTTP_LINK_TEXT(l->place), what);
 }
 
 /* -- the pump -- */

@@ -242,13 +242,11 @@ static void link_open(struct http_link *l)
 static bool link_decipher(struct http_link *l, const char *p, size_t n, size_t *ret_plain)
 {
     struct http_client *c = l->client;
-    char name[300];
     struct err e = { .code = 0 };
     int rc = tls_session_feed(l->tls, p, n, c->plain, sizeof(c->plain), ret_plain, &c->cipher, &e);
     link_flush_cipher(l);
     if (rc != 0 && *ret_plain == 0) {
-        http_link_lost(l, rc, "TLS with %s: %s", http_link_name(l->place, name, sizeof(name)),
-                       err_text(&e));
+        http_link_lost(l, rc, "TLS with %s: %s", HTTP_LINK_TEXT(l->place), err_text(&e));
         return false;
     }
     if (rc != 0 || tls_session_closed(l->tls)) {
@@ -305,14 +303,12 @@ void http_link_reading(struct http_link *l)
 
 void http_link_handshake(struct http_link *l)
 {
-    char name[HTTP_LINK_NAME_CAP];
     struct err e = { .code = 0 };
     l->state = HTTP_LINK_HANDSHAKE;
     int rc = tls_session_client(l->place->tls, l->place->tls_name, l->place->port, &l->tls,
                                 &l->client->cipher, &e);
     if (rc != 0) {
-        http_link_lost(l, rc, "TLS with %s: %s", http_link_name(l->place, name, sizeof(name)),
-                       err_text(&e));
+        http_link_lost(l, rc, "TLS with %s: %s", HTTP_LINK_TEXT(l->place), err_text(&e));
         return;
     }
     link_flush_cipher(l);

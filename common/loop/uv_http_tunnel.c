@@ -32,7 +32,6 @@ void http_tunnel_read(struct http_link *l, const char *p, size_t n)
 {
     struct err e = { .code = 0 };
     struct str body;
-    char name[HTTP_LINK_NAME_CAP];
     size_t used = 0;
     const int rc = http1_feed(l->parser, p, n, &used, &body, &e);
 
@@ -40,7 +39,7 @@ void http_tunnel_read(struct http_link *l, const char *p, size_t n)
         return;
     }
     const int status = rc == HTTP1_HEAD ? http1_head(l->parser)->status : 0;
-    (void)http_link_name(l->place, name, sizeof name);
+    const char *name = HTTP_LINK_TEXT(l->place);
     if (status / 100 == 2) {
         http1_reset(l->parser);
         http_link_handshake(l);

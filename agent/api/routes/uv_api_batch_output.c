@@ -131,7 +131,6 @@ static void stream_write(struct reading *o, enum sandbox_stream s, struct json_w
     AUTO_BUF struct buf text = BUF_INIT(2 * LINE_STREAM_MAX);
     AUTO_BUF struct buf coded = BUF_INIT(2 * LINE_STREAM_MAX);
     const bool out = s == SANDBOX_STDOUT;
-    char id[ULID_TEXT_CAP];
     char url[80];
 
     o->pos = 0;
@@ -141,7 +140,7 @@ static void stream_write(struct reading *o, enum sandbox_stream s, struct json_w
         o->rc = 0;
         json_kv_bool(w, out ? "output_gone" : "log_gone", true);
     } else if (large) {
-        (void)snprintf(url, sizeof url, "/v1/runs/%s/%s?attempt=%u", base_id_text(o->run.id, id),
+        (void)snprintf(url, sizeof url, "/v1/runs/%s/%s?attempt=%u", ULID_TEXT(o->run.id),
                        out ? "output" : "logs", (unsigned)o->run.attempt);
         json_kv_cstr(w, out ? "output_url" : "log_url", url);
     } else if (str_is_utf8(buf_str(&text))) {

@@ -23,11 +23,9 @@ void api_run_delete(struct api_call *c)
 
 bool api_refuse_deleted(struct api_call *c, const struct run *run)
 {
-    char id[ULID_TEXT_CAP];
-
     if (run->is_deleted) {
         api_fail(c, 410, "gone", "this request has already started run %s, which was deleted",
-                 base_id_text(run->id, id));
+                 ULID_TEXT(run->id));
     }
     return run->is_deleted;
 }

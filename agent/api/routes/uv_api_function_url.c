@@ -62,9 +62,7 @@ static void work_read(void *job)
 
 static void name_run(struct api_call *c, struct ulid run)
 {
-    char id[ULID_TEXT_CAP];
-
-    http_res_header(c->req, "Agent-Run", base_id_text(run, id));
+    http_res_header(c->req, "Agent-Run", ULID_TEXT(run));
 }
 
 static void was_read(void *arg)

@@ -180,10 +180,9 @@ static void work_read(void *job)
 
 static void run_headers(struct api_call *c, const struct run *run)
 {
-    char id[ULID_TEXT_CAP];
     char uuid[UUID_TEXT_CAP];
 
-    ulid_format(run->id, id);
+    const char *id = ULID_TEXT(run->id);
     ulid_format_uuid(run->id, uuid);
     http_res_header(c->req, "x-amzn-RequestId", uuid);
     http_res_headerf(c->req, "Location", "/v1/runs/%s", id);
@@ -211,12 +210,11 @@ static void was_read(void *arg)
     struct api_call *c = arg;
     struct outcome *v = c->state;
     const int rc = v->rc;
-    char id[ULID_TEXT_CAP];
 
     if (rc != 0) {
         api_fail(c, rc == -ENOENT ? 410 : 500, rc == -ENOENT ? "gone" : "internal",
-                 "run %s has ended, but its output could not be read: %s",
-                 base_id_text(v->run.id, id), err_name(rc));
+                 "run %s has ended, but its output could not be read: %s", ULID_TEXT(v->run.id),
+                 err_name(rc));
         return;
     }
     run_headers(c, &v->run);
@@ -240,11 +238,9 @@ static void was_read(void *arg)
 static void give_up(struct api_call *c, const char *why)
 {
     const struct invoke *v = c->state;
-    char id[ULID_TEXT_CAP];
 
     api_state_end(c);
-    api_fail(c, 503, "draining", "%s; run %s was accepted and goes on", why,
-             base_id_text(v->id, id));
+    api_fail(c, 503, "draining", "%s; run %s was accepted and goes on", why, ULID_TEXT(v->id));
 }
 
 static void on_stop(struct api_call *c)
@@ -285,10 +281,9 @@ static void record_came(void *arg, const struct answer_error *error, const struc
 static void ask_owner(struct api_call *c, const char *owner)
 {
     const struct invoke *v = c->state;
-    char id[ULID_TEXT_CAP];
     char hash[2 * sizeof v->hash + 1];
 
-    ulid_format(v->id, id);
+    const char *id = ULID_TEXT(v->id);
     str_hex(hash, v->hash, sizeof v->hash);
     api_state_end(c);
     api_proxy_instead(c, owner,

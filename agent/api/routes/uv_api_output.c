@@ -336,10 +336,8 @@ static void write_target(const struct follow *f, struct buf *out)
         [SANDBOX_STDOUT] = "stdout", [SANDBOX_STDERR] = "stderr"
     };
     const struct selection *sel = &f->sel;
-    char id[ULID_TEXT_CAP];
-    char since[TIME_TEXT_CAP];
 
-    (void)buf_addf(out, "/v1/runs/%s/%s?attempt=%u%s", base_id_text(sel->id, id),
+    (void)buf_addf(out, "/v1/runs/%s/%s?attempt=%u%s", ULID_TEXT(sel->id),
                    f->raw ? "output" : "logs", sel->attempt, f->follow ? "&follow=1" : "");
     if (f->raw) {
         return;
@@ -347,7 +345,7 @@ static void write_target(const struct follow *f, struct buf *out)
     (void)buf_addf(out, "&stream=%s%s", sel->both ? "both" : streams[sel->stream],
                    sel->times ? "&times=1" : "");
     if (sel->since_us != 0) {
-        (void)buf_addf(out, "&since=%s", time_format(sel->since_us, since));
+        (void)buf_addf(out, "&since=%s", TIME_TEXT(sel->since_us));
     }
     if (sel->tail != UINT64_MAX) {
         (void)buf_addf(out, "&tail=%llu", (unsigned long long)sel->tail);
@@ -641,8 +639,7 @@ static void opened(void *arg)
 
 static struct str with_times(struct follow *f, struct str data, struct buf *out)
 {
-    char when[TIME_TEXT_CAP];
-    (void)time_format(f->source->chunk_us, when);
+    const char *when = TIME_TEXT(f->source->chunk_us);
     while (data.n > 0) {
         ptrdiff_t end = str_find(data, '\n');
         size_t n = end < 0 ? data.n : (size_t)end + 1;

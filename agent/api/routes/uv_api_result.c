@@ -82,9 +82,8 @@ static void look(struct api_call *c);
 static void headers(struct result *r, const char *state)
 {
     struct http_req *req = r->call->req;
-    char id[ULID_TEXT_CAP];
 
-    ulid_format(r->run.id, id);
+    const char *id = ULID_TEXT(r->run.id);
     http_res_header(req, "Agent-Run", id);
     http_res_header(req, "Agent-State", state);
     if (run_is_ended(&r->run) && r->run.exit_code >= 0) {
@@ -143,15 +142,12 @@ static void send_whole(struct result *r)
  * id. */
 static void send_record(struct result *r)
 {
-    char id[ULID_TEXT_CAP];
-
     api_state_end(r->call);
     if (r->of_hook) { /* a web hook gets 200 and not 202, because Slack accepts only 200 */
         api_send_text(r->call, 200, "application/json", STR("{\"accepted\":true}"));
         return;
     }
-    ulid_format(r->run.id, id);
-    http_res_headerf(r->call->req, "Location", "/v1/runs/%s", id);
+    http_res_headerf(r->call->req, "Location", "/v1/runs/%s", ULID_TEXT(r->run.id));
     http_res_headerf(r->call->req, "Preference-Applied", "wait=%u", (unsigned)(r->wait_ms / 1000));
     api_send_run(r->call, 202, &r->run);
 }

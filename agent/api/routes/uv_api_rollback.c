@@ -204,7 +204,6 @@ static void ask_for_runs(void *arg, const struct answer_error *error,
     struct rollback *r = c->state;
     AUTO_BUF struct buf own = BUF_INIT(API_JSON_MAX);
     char target[API_PARAM_CAP + 128];
-    char until[TIME_TEXT_CAP];
     struct json_w w;
 
     if (error != NULL) {
@@ -219,7 +218,7 @@ static void ask_for_runs(void *arg, const struct answer_error *error,
     json_w_end(&w);
     json_w_end(&w);
     (void)snprintf(target, sizeof target, "/v1/runs?job=%s&batch=any&limit=%d&until=%s", c->param,
-                   RUNS_READ, time_format(r->until_us, until));
+                   RUNS_READ, TIME_TEXT(r->until_us));
     const struct api_gather gather = { API_MERGE_RUNS, "runs", choose_image, r };
     api_get_from_all(c, target, buf_str(&own), &gather);
 }
@@ -227,10 +226,9 @@ static void ask_for_runs(void *arg, const struct answer_error *error,
 static void search_runs(struct rollback *r)
 {
     struct run_filter filter = { .batched = RUN_FILTER_ALL_BATCHED, .limit = RUNS_READ };
-    char until[TIME_TEXT_CAP];
 
     (void)run_filter_set(&filter, "job", str_of(r->call->param), 0, NULL);
-    (void)run_filter_set(&filter, "until", str_of(time_format(r->until_us, until)), 0, NULL);
+    (void)run_filter_set(&filter, "until", str_of(TIME_TEXT(r->until_us)), 0, NULL);
     runs_find(r->call->api->node, &filter, ask_for_runs, r->call);
 }
 

@@ -14,7 +14,6 @@ static void list_came(void *arg, const struct answer_error *error,
     struct api_call *c = arg;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
-    char cursor[ULID_TEXT_CAP];
     bool counts = false;
     bool summary = false;
     if (error != NULL) {
@@ -32,7 +31,7 @@ static void list_came(void *arg, const struct answer_error *error,
     json_w_end(&w);
     json_w_key(&w, "next");
     if (found->more && found->n > 0) {
-        json_w_cstr(&w, base_id_text(found->runs[found->n - 1].id, cursor));
+        json_w_cstr(&w, ULID_TEXT(found->runs[found->n - 1].id));
     } else {
         json_w_null(&w);
     }

@@ -43,10 +43,9 @@ struct submit {
 static void send_record(struct api_call *c, const struct run *run)
 {
     const struct submit *s = c->state;
-    char id[ULID_TEXT_CAP];
     bool applied = s->wait_s >= 0;
-    ulid_format(run->id, id);
-    http_res_headerf(c->req, "Location", "/v1/%s/%s", s->is_batch ? "batches" : "runs", id);
+    http_res_headerf(c->req, "Location", "/v1/%s/%s", s->is_batch ? "batches" : "runs",
+                     ULID_TEXT(run->id));
     if (applied) {
         http_res_headerf(c->req, "Preference-Applied", "wait=%lld", (long long)s->wait_s);
     }

@@ -48,7 +48,6 @@ void api_answer_hook(void *arg, const struct answer_error *error, const struct r
 {
     struct api_call *c = arg;
     struct buf b = BUF_INIT(16 * ERR_TEXT_MAX);
-    char id[ULID_TEXT_CAP];
     struct json_w w;
 
     if (error != NULL && error->code == ANSWER_ECHO) {
@@ -68,7 +67,7 @@ void api_answer_hook(void *arg, const struct answer_error *error, const struct r
         api_send_json(c, 200, &b);
         return;
     }
-    ulid_format(run->id, id);
+    const char *id = ULID_TEXT(run->id);
     json_kv_cstr(&w, "id", id);
     if (replayed) {
         json_kv_bool(&w, "replayed", true);

@@ -127,14 +127,13 @@ size_t cli_ca_revoke(struct cli_ca_list *list, struct str which, int64_t now_s)
 
 void cli_ca_write(const struct cli_ca_list *list, struct buf *out)
 {
-    char time[TIME_TEXT_CAP];
     (void)buf_adds(out, "# Certificates that were issued here; 'agent ca' keeps this file.\n");
     for (size_t i = 0; i < list->len; i++) {
         const struct cli_ca_entry *entry = &list->items[i];
         (void)buf_addf(out, "%s %s until=%s by=%s", entry->serial, entry->name,
-                       time_format(entry->until_s * 1000000, time), entry->by);
+                       TIME_TEXT(entry->until_s * 1000000), entry->by);
         if (entry->revoked_s != 0) {
-            (void)buf_addf(out, " revoked=%s", time_format(entry->revoked_s * 1000000, time));
+            (void)buf_addf(out, " revoked=%s", TIME_TEXT(entry->revoked_s * 1000000));
         }
         (void)buf_addc(out, '\n');
     }

@@ -417,14 +417,13 @@ static int put_cluster(struct backup *b, struct cli_ctx *ctx, struct err *e)
 static int write_all(struct backup *b, struct cli_ctx *ctx, struct err *e)
 {
     static const char end[2 * BACKUP_BLOCK];
-    char text[DIGEST_TEXT_CAP];
     struct digest d;
     int rc = b->of_cluster ? put_cluster(b, ctx, e) : put_node(b, &ctx->args, e);
     if (rc != 0) {
         return rc;
     }
     digest_ctx_final(b->hash, &d);
-    rc = cli_backup_put_entry(b, BACKUP_LAST, str_of(digest_hex(&d, text)), e);
+    rc = cli_backup_put_entry(b, BACKUP_LAST, str_of(DIGEST_HEX_TEXT(&d)), e);
     rc = rc == 0 ? cli_backup_put(b, end, sizeof(end), e) : rc;
     return rc == 0 && fsync(b->out) != 0 ? err_set(e, -errno, "cannot write '%s'", b->file) : rc;
 }

@@ -210,7 +210,6 @@ static int save_manifest(struct saving *s, const char *repository, const struct 
 static int save_images(struct saving *s, const struct json *records, struct err *e)
 {
     JSON_EACH (record, records) {
-        char name[IMAGE_REF_CAP];
         struct image_ref ref;
         int rc = image_ref_parse(json_slice(record, "name"), &ref, e);
         if (rc != 0) {
@@ -218,10 +217,10 @@ static int save_images(struct saving *s, const struct json *records, struct err 
         }
         rc = save_manifest(s, ref.repository, &ref.digest, 0, e);
         if (rc != 0 && s->broken) {
-            return err_prefix(e, "image %s", image_ref_format(&ref, name));
+            return err_prefix(e, "image %s", IMAGE_REF_TEXT(&ref));
         }
         if (rc != 0) {
-            (void)cli_fail(0, "image %s is left out: %s", image_ref_format(&ref, name), e->text);
+            (void)cli_fail(0, "image %s is left out: %s", IMAGE_REF_TEXT(&ref), e->text);
             s->missing++;
         }
     }

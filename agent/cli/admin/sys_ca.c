@@ -426,8 +426,7 @@ static struct shown judge(const struct cli_ctx *ctx, const char *kind, const cha
 static void show_row(struct cli_ctx *ctx, struct cli_table *t, struct json_w *w,
                      const struct shown *s)
 {
-    char time[TIME_TEXT_CAP];
-    (void)time_format(s->until_s * 1000000, time);
+    const char *time = TIME_TEXT(s->until_s * 1000000);
     if (ctx->view.format == CLI_FORMAT_JSON) {
         json_w_obj(w);
         json_kv_cstr(w, "kind", s->kind);

@@ -51,17 +51,16 @@ static int report_left(struct cli_ctx *ctx, struct str node, struct str volume)
 
 static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     char left[LEFT_CAP] = "not known";
     uint64_t heard_ms = sys_mono_ms();
     uint64_t said_ms = heard_ms;
     uint64_t room_ms = heard_ms; /* when something could last be handed over */
     struct err e = { .code = 0 };
 
-    cli_target(&target, "/v1/nodes/", node, "/leave");
+    const char *target = CLI_TARGET("/v1/nodes/", node, "/leave");
     for (uint64_t now = heard_ms; now < deadline_ms; sys_sleep_ms(POLL_MS), now = sys_mono_ms()) {
         AUTO_JSON struct json_doc *doc = NULL;
-        if (cli_get(ctx, buf_cstr(&target), &doc, &e) != 0) {
+        if (cli_get(ctx, target, &doc, &e) != 0) {
             if (now - heard_ms < SILENT_MS) {
                 continue;
             }
@@ -84,7 +83,7 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
                            STR_ARG(node), STR_ARG(audit_error));
         }
         if (str_eqs(state, "safe")) {
-            await_stop(ctx, buf_cstr(&target), deadline_ms);
+            await_stop(ctx, target, deadline_ms);
             return report_left(ctx, node, json_slice(json_root(doc), "volume"));
         }
         if (!str_eqs(state, "leaving")) {

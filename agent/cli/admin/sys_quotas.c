@@ -26,7 +26,6 @@ static void document_of(const struct cli_args *a, struct buf *out)
 
 int cli_cmd_quota(struct cli_ctx *ctx)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(8192);
     const struct cli_args *a = &ctx->args;
     const char *verb = a->pos_len > 0 ? a->pos[0] : "ls";
@@ -45,9 +44,9 @@ int cli_cmd_quota(struct cli_ctx *ctx)
     if (a->pos_len != 2 || (!set && strcmp(verb, "rm") != 0)) {
         return cli_fail(CLI_EXIT_USAGE, "agent quota takes ls, set PREFIX, or rm PREFIX");
     }
-    cli_target(&target, "/v1/quotas/", str_of(a->pos[1]), "");
-    if (cli_call(ctx, set ? "PUT" : "DELETE", buf_cstr(&target), set ? buf_str(&body) : STR(""),
-                 NULL, NULL, &e) != 0) {
+    const char *target = CLI_TARGET("/v1/quotas/", str_of(a->pos[1]), "");
+    if (cli_call(ctx, set ? "PUT" : "DELETE", target, set ? buf_str(&body) : STR(""), NULL, NULL,
+                 &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {

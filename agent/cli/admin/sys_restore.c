@@ -118,11 +118,10 @@ static int take(struct restore *r, const struct backup_entry *entry, struct err 
 
 static int checked(struct restore *r, const struct backup_entry *entry, struct err *e)
 {
-    char want[DIGEST_TEXT_CAP];
     struct digest d;
     char c;
     digest_ctx_final(r->hash, &d);
-    (void)digest_hex(&d, want);
+    const char *want = DIGEST_HEX_TEXT(&d);
     size_t n = strlen(want);
     int rc = entry->size == n ? get(r, r->buf, (size_t)3 * BACKUP_BLOCK, e) : -EBADMSG;
     if (rc == 0 && (memcmp(r->buf, want, n) != 0 || sys_read(r->in, &c, 1) != 0)) {

@@ -79,7 +79,6 @@ static bool write_decrypted_secret(const struct restoring *r, const struct json 
 static int image_push(struct restoring *r, const struct json *record, struct err *e)
 {
     char path[IMAGE_BLOB_PATH_CAP];
-    char name[IMAGE_REF_CAP];
     struct image_ref ref;
     int rc = image_ref_parse(json_slice(record, "name"), &ref, e);
 
@@ -88,7 +87,7 @@ static int image_push(struct restoring *r, const struct json *record, struct err
     }
     if (!cli_archive_has(r->archive, image_layout_blob(&ref.digest, path))) {
         r->left_out++;
-        (void)cli_fail(0, "image %s was left out of this backup", image_ref_format(&ref, name));
+        (void)cli_fail(0, "image %s was left out of this backup", IMAGE_REF_TEXT(&ref));
         return 0;
     }
     rc = cli_push_stored(r->ctx, r->archive, &ref, e);

@@ -101,7 +101,6 @@ static int run_program(const struct scaler *s, const char *pool, uint64_t machin
 {
     char name[STR_NAME_MAX + 1];
     char number[24];
-    char time[32];
     int status = 0;
     pid_t pid;
 
@@ -123,7 +122,7 @@ static int run_program(const struct scaler *s, const char *pool, uint64_t machin
     }
     if (!has_ended) {
         return err_say(e, -ETIMEDOUT, "has not ended within %s, and was stopped",
-                       str_fmt_duration(time, sizeof time, s->program_ms * 1000));
+                       STR_DURATION_TEXT(s->program_ms * 1000));
     }
     if (WIFSIGNALED(status)) {
         return err_say(e, -ECHILD, "was killed by signal %d", WTERMSIG(status));
@@ -281,7 +280,6 @@ static int show_pools(struct cli_ctx *ctx)
 
 static int change_pool(struct cli_ctx *ctx, const char *pool)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(64);
     AUTO_JSON struct json_doc *doc = NULL;
     const char *maximum = cli_args_value(&ctx->args, "max");
@@ -298,9 +296,9 @@ static int change_pool(struct cli_ctx *ctx, const char *pool)
     if (maximum != NULL) {
         (void)buf_addf(&body, "{\"maximum\":%llu}", (unsigned long long)number);
     }
-    cli_target(&target, "/v1/pools/", str_of(pool), clears ? "/orders" : "");
-    if (cli_call(ctx, maximum != NULL ? "PUT" : "DELETE", buf_cstr(&target), buf_str(&body), &doc,
-                 NULL, &e) != 0) {
+    const char *target = CLI_TARGET("/v1/pools/", str_of(pool), clears ? "/orders" : "");
+    if (cli_call(ctx, maximum != NULL ? "PUT" : "DELETE", target, buf_str(&body), &doc, NULL, &e) !=
+        0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     if (ctx->view.format == CLI_FORMAT_JSON) {

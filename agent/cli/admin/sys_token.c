@@ -157,7 +157,6 @@ static void document_of(const struct token *t, bool with_tenant, struct buf *out
 {
     AUTO_BUF struct buf scopes = BUF_INIT(256);
     char hex[2 * TOKEN_HASH_BYTES + 1];
-    char time[TIME_TEXT_CAP];
     struct json_w w;
     token_scopes_write(&scopes, t->scopes);
     str_hex(hex, t->hash, sizeof(t->hash));
@@ -169,7 +168,7 @@ static void document_of(const struct token *t, bool with_tenant, struct buf *out
         json_kv_bool(&w, "tenant", t->tenant);
     }
     if (t->expires_us != 0) {
-        json_kv_cstr(&w, "expires", time_format(t->expires_us, time));
+        json_kv_cstr(&w, "expires", TIME_TEXT(t->expires_us));
     }
     json_kv_cstr(&w, "sha256", hex);
     json_w_end(&w);
@@ -264,16 +263,14 @@ static int token_list(struct cli_ctx *ctx)
         cli_view_json(&ctx->view, json_root(doc));
         return cli_print(ctx, CLI_EXIT_OK);
     }
-    const struct json *list = json_get(json_root(doc), "tokens");
+    const struct json *list = json_list(json_root(doc), "tokens");
     bool names = ctx->view.format != CLI_FORMAT_TABLE;
     cli_table_init(&t, heads);
-    if (list != NULL && list->type == JSON_ARRAY) {
-        JSON_EACH (token, list) {
-            if (names) {
-                cli_text_line(&ctx->out, "%s", json_text(token, "name"));
-            } else {
-                row_of(&t, token, ctx->view.now_us);
-            }
+    JSON_EACH (token, list) {
+        if (names) {
+            cli_text_line(&ctx->out, "%s", json_text(token, "name"));
+        } else {
+            row_of(&t, token, ctx->view.now_us);
         }
     }
     rc = names ? 0 : cli_table_render(&t, &ctx->view);
@@ -289,9 +286,8 @@ static int token_revoke(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "'agent token revoke' needs the name of a token");
     }
     for (size_t i = 1; i < ctx->args.pos_len; i++) {
-        AUTO_BUF struct buf target = BUF_INIT(4096);
-        cli_target(&target, "/v1/tokens/", str_of(ctx->args.pos[i]), "");
-        if (cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, &e) != 0) {
+        const char *target = CLI_TARGET("/v1/tokens/", str_of(ctx->args.pos[i]), "");
+        if (cli_call(ctx, "DELETE", target, STR(""), NULL, NULL, &e) != 0) {
             /* Report the failure, and go on to revoke the other tokens. */
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", ctx->args.pos[i], e.text);
         } else {

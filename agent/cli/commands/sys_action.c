@@ -28,23 +28,20 @@ void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run)
  */
 static void warn_if_step_left_its_batch(struct cli_ctx *ctx, const char *run)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
-    char text[ULID_TEXT_CAP];
     struct ulid batch;
     struct err e;
 
-    cli_target(&target, "/v1/runs/", str_of(run), "");
-    if (cli_get(ctx, buf_cstr(&target), &doc, &e) == 0 &&
+    const char *target = CLI_TARGET("/v1/runs/", str_of(run), "");
+    if (cli_get(ctx, target, &doc, &e) == 0 &&
         json_given(json_get(json_root(doc), "batch"), "index") != NULL &&
         json_given(json_get(json_root(doc), "cause"), "root") != NULL &&
         ulid_parse(json_slice(json_get(json_root(doc), "batch"), "id"), &batch) == 0) {
-        ulid_format(batch, text);
         (void)cli_fail(
             0,
             "warning: the new run is outside the batch and its pipeline, and no step follows it. To "
             "repeat the step, name its batch: %s",
-            text);
+            ULID_TEXT(batch));
     }
 }
 
@@ -201,7 +198,6 @@ int cli_cmd_retry(struct cli_ctx *ctx)
 static int queue_post(struct cli_ctx *ctx, struct str job, bool pause)
 {
     const char *what = pause ? "pause" : "resume";
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf triggers = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_JSON struct json_doc *none = NULL;
@@ -211,10 +207,11 @@ static int queue_post(struct cli_ctx *ctx, struct str job, bool pause)
     const bool is_batch =
         ulid_parse(job, &id) == 0 && strpbrk(job.p, "abcdefghjkmnpqrstvwxyz") == NULL;
 
-    cli_target(&target, is_batch ? "/v1/batches/" : "/v1/jobs/", job, pause ? "/pause" : "/resume");
+    const char *target =
+        CLI_TARGET(is_batch ? "/v1/batches/" : "/v1/jobs/", job, pause ? "/pause" : "/resume");
     (void)buf_addf(&triggers, "/v1/triggers/%s/", what);
     form_encode_path(&triggers, job);
-    if (cli_call(ctx, "POST", buf_cstr(&target), STR("{}"), &doc, NULL, &e) != 0 ||
+    if (cli_call(ctx, "POST", target, STR("{}"), &doc, NULL, &e) != 0 ||
         (cli_args_has(&ctx->args, "triggers") &&
          cli_call(ctx, "POST", buf_cstr(&triggers), STR("{}"), &none, NULL, &e) != 0)) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
@@ -257,11 +254,10 @@ int cli_cmd_resume(struct cli_ctx *ctx)
 
 int cli_node_post(struct cli_ctx *ctx, struct str node, const char *what, struct str body)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
-    cli_target(&target, "/v1/nodes/", node, what);
-    if (cli_call(ctx, "POST", buf_cstr(&target), body, &doc, NULL, &e) != 0) {
+    const char *target = CLI_TARGET("/v1/nodes/", node, what);
+    if (cli_call(ctx, "POST", target, body, &doc, NULL, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     cli_text_line(&ctx->out, "%s %s", json_text(json_root(doc), "name"),

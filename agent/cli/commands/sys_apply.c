@@ -47,12 +47,11 @@ static int push_code(struct cli_set *s, struct cli_document *d, struct err *e)
 
 static int fetch_current(struct cli_set *s, struct cli_document *d, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     int status = 0;
 
     d->before = json_free(d->before);
-    cli_target(&target, "/v1/jobs/", str_of(d->name), "");
-    const int rc = cli_call(s->ctx, "GET", buf_cstr(&target), STR(""), &d->before, &status, e);
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(d->name), "");
+    const int rc = cli_call(s->ctx, "GET", target, STR(""), &d->before, &status, e);
     return status == 404 ? 0 : rc;
 }
 
@@ -101,12 +100,11 @@ static bool pushes_image(const struct cli_set *s, const struct cli_document *d)
 /* Has the node check the document as part of the set. */
 static int check_document(struct cli_set *s, struct cli_document *d, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(CLI_DOCUMENTS_MAX);
     const bool is_dry = cli_args_has(&s->ctx->args, "dry-run");
     struct json_w w;
 
-    cli_target(&target, "/v1/jobs/", str_of(d->name), "/preview");
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(d->name), "/preview");
     json_w_begin(&w, &body);
     json_w_key(&w, "document");
     document_write(&w, json_root(d->doc));
@@ -114,7 +112,7 @@ static int check_document(struct cli_set *s, struct cli_document *d, struct err 
     /* A real apply asks for its warnings later, so the node need not look for the image now. */
     json_kv_bool(&w, "pushes_image", !is_dry || pushes_image(s, d));
     json_w_end(&w);
-    return cli_call(s->ctx, "POST", buf_cstr(&target), buf_str(&body), &d->preview, NULL, e);
+    return cli_call(s->ctx, "POST", target, buf_str(&body), &d->preview, NULL, e);
 }
 
 static int refresh_image(struct cli_set *s, struct cli_document *d, struct err *e)
@@ -232,14 +230,13 @@ static void print_results(const struct cli_set *s, bool is_dry)
 /* A batch creates its runs bit by bit, so they are not among the waiting runs. */
 static void warn_of_batch(struct cli_ctx *ctx, const struct json *job)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/batches?state=running&limit=1&job=", json_slice(job, "name"), "");
-    const struct json *batch = cli_get(ctx, buf_cstr(&target), &doc, &e) == 0
-                                   ? json_first(json_root(doc), "batches")
-                                   : NULL;
+    const char *target =
+        CLI_TARGET("/v1/batches?state=running&limit=1&job=", json_slice(job, "name"), "");
+    const struct json *batch =
+        cli_get(ctx, target, &doc, &e) == 0 ? json_first(json_root(doc), "batches") : NULL;
     if (batch != NULL && json_count(batch, "revision") != json_count(job, "revision")) {
         (void)cli_fail(
             0, "warning: job '%s': batch %s goes on with an older revision; see 'agent batches'",
@@ -284,12 +281,11 @@ static void print_lacks(const char *job, const struct json *answer)
 
 void cli_warn_of_lacks(struct cli_ctx *ctx, const char *job)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/jobs/", str_of(job), "/lacks");
-    if (cli_get(ctx, buf_cstr(&target), &doc, &e) == 0) {
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(job), "/lacks");
+    if (cli_get(ctx, target, &doc, &e) == 0) {
         print_lacks(job, json_root(doc));
     }
 }

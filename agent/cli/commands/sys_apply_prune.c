@@ -60,11 +60,10 @@ static int keep_jobs(struct cli_ctx *ctx, const struct json *page, void *arg, st
  * deploy does not decide that for the user who has paused the job. */
 static int check_waiting_runs(struct cli_ctx *ctx, const struct cli_document *d, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
 
-    cli_target(&target, "/v1/runs?state=queued&limit=1&job=", str_of(d->name), "");
-    const int rc = cli_get(ctx, buf_cstr(&target), &doc, e);
+    const char *target = CLI_TARGET("/v1/runs?state=queued&limit=1&job=", str_of(d->name), "");
+    const int rc = cli_get(ctx, target, &doc, e);
     if (rc != 0 || json_first(json_root(doc), "runs") == NULL) {
         return rc;
     }
@@ -96,16 +95,15 @@ int cli_set_find_obsolete(struct cli_set *s, struct err *e)
 /* If-Match protects a job that has changed since it was listed: it may have other labels now. */
 static int delete_job(struct cli_set *s, struct cli_document *d, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf headers = BUF_INIT(256);
     int status = 0;
 
-    cli_target(&target, "/v1/jobs/", str_of(d->name), "");
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(d->name), "");
     cli_set_write_age(s, &headers);
     (void)buf_addf(&headers, "If-Match: \"%llu\"\r\n",
                    (unsigned long long)json_count(json_root(d->doc), "revision"));
     const struct cli_request req = { .method = "DELETE",
-                                     .target = buf_cstr(&target),
+                                     .target = target,
                                      .headers = buf_cstr(&headers) };
     d->is_deleted = cli_call_as(s->ctx, &req, NULL, &status, e) == 0 || status == 404;
     if (status == 412) {

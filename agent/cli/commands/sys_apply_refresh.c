@@ -81,16 +81,15 @@ static int refresh_image(struct cli_set *s, const char *job, struct str image, s
     __attribute__((cleanup(release_refreshing))) struct refreshing x = {
         .image = image, .rest = BUF_INIT(LINES_BYTES_MAX)
     };
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     int status = 0;
 
     if (map_get(&s->refreshed, image) != NULL) {
         return 1;
     }
     cli_progress_init(&x.progress, cli_can_redraw(STDERR_FILENO));
-    cli_target(&target, "/v1/jobs/", str_of(job), "/refresh");
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(job), "/refresh");
     const struct cli_request req = {
-        .method = "POST", .target = buf_cstr(&target), .type = "application/json", .body = body
+        .method = "POST", .target = target, .type = "application/json", .body = body
     };
     const int rc = cli_stream(s->ctx, &req, read_lines, &x, &status, e);
     if (rc != 0) {

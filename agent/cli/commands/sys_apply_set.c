@@ -104,13 +104,10 @@ bool cli_priors_next(const struct json *document, struct cli_priors *it)
 /* Adds a registered job to the set. One that cannot be read is left to the node's own check. */
 static int fetch_job(struct cli_set *s, struct str name, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
 
-    cli_target(&target, "/v1/jobs/", name, "");
-    return cli_get(s->ctx, buf_cstr(&target), &doc, e) == 0
-               ? cli_set_add(s, NULL, json_root(doc), e)
-               : 0;
+    const char *target = CLI_TARGET("/v1/jobs/", name, "");
+    return cli_get(s->ctx, target, &doc, e) == 0 ? cli_set_add(s, NULL, json_root(doc), e) : 0;
 }
 
 /* Appends the jobs that d comes after to s->order, depth first, and then d. */

@@ -93,12 +93,11 @@ static size_t add_words(const struct json *job, const char *member, struct str *
 static int find_script(struct batch *b, struct err *e)
 {
     const struct cli_args *a = &b->ctx->args;
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
     int status = 0;
 
-    cli_target(&target, "/v1/jobs/", str_of(a->pos[0]), "");
-    const int rc = cli_call(b->ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, e);
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(a->pos[0]), "");
+    const int rc = cli_call(b->ctx, "GET", target, STR(""), &doc, &status, e);
     if (rc != 0 && status / 100 != 4) {
         return rc;
     }

@@ -182,10 +182,8 @@ static double failed_of(const struct batch *b)
 
 static void look(struct batch *b)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-
-    cli_target(&target, "/v1/batches/", str_of(b->id), "");
-    cli_contact_poll(b->ctx, &b->contact, buf_cstr(&target), &b->state);
+    const char *target = CLI_TARGET("/v1/batches/", str_of(b->id), "");
+    cli_contact_poll(b->ctx, &b->contact, target, &b->state);
     if (b->progress->on && b->state != NULL && cli_progress_due(b->progress)) {
         AUTO_BUF struct buf line = BUF_INIT(512);
         double total = cli_json_num(json_root(b->state), "count");
@@ -202,16 +200,15 @@ static void look(struct batch *b)
 
 static void cancel(struct batch *b)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct err e;
 
     if (b->signals < 0) {
         return;
     }
     cli_http_stop_on(b->ctx->http, -1);
-    cli_target(&target, "/v1/batches/", str_of(b->id), "/cancel");
+    const char *target = CLI_TARGET("/v1/batches/", str_of(b->id), "/cancel");
     cli_progress_clear(b->progress);
-    if (cli_call(b->ctx, "POST", buf_cstr(&target), STR(""), NULL, NULL, &e) != 0) {
+    if (cli_call(b->ctx, "POST", target, STR(""), NULL, NULL, &e) != 0) {
         (void)cli_fail(0, "could not cancel batch %s: %s", b->id, e.text);
     }
 }

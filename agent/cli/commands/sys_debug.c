@@ -79,10 +79,8 @@ static int start(struct session *s, struct err *e)
 static int run_call(const struct session *s, const char *method, const char *after,
                     struct json_doc **ret, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-
-    cli_target(&target, "/v1/runs/", str_of(s->id), after);
-    return cli_call(s->ctx, method, buf_cstr(&target), STR(""), ret, NULL, e);
+    const char *target = CLI_TARGET("/v1/runs/", str_of(s->id), after);
+    return cli_call(s->ctx, method, target, STR(""), ret, NULL, e);
 }
 
 /* Waits up to wait_ms for a signal, and records it in the session. */

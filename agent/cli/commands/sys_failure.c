@@ -114,15 +114,13 @@ static void show_state(struct cli_view *v, const struct json *run)
 /* A batch has no log of its own, so this shows that of its newest failed run. */
 static void show_batch_failure(struct cli_ctx *ctx, struct cli_view *v, const struct json *batch)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *list = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/runs?batch=", json_slice(batch, "id"),
-               "&state=failed,timed_out,lost&limit=1");
-    const struct json *run = cli_get(ctx, buf_cstr(&target), &list, &e) == 0
-                                 ? json_first(json_root(list), "runs")
-                                 : NULL;
+    const char *target = CLI_TARGET("/v1/runs?batch=", json_slice(batch, "id"),
+                                    "&state=failed,timed_out,lost&limit=1");
+    const struct json *run =
+        cli_get(ctx, target, &list, &e) == 0 ? json_first(json_root(list), "runs") : NULL;
     if (run != NULL) {
         cli_view_lines(v, "failed run", json_slice(run, "id"));
         show_state(v, run);
@@ -132,12 +130,11 @@ static void show_batch_failure(struct cli_ctx *ctx, struct cli_view *v, const st
 
 static void show_description(struct cli_ctx *ctx, struct cli_view *v, const struct json *run)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *job = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/jobs/", json_slice(run, "job"), "");
-    if (!cli_json_null(run, "job") && cli_get(ctx, buf_cstr(&target), &job, &e) == 0) {
+    const char *target = CLI_TARGET("/v1/jobs/", json_slice(run, "job"), "");
+    if (!cli_json_null(run, "job") && cli_get(ctx, target, &job, &e) == 0) {
         cli_view_lines(v, "description", json_slice(json_root(job), "description"));
     }
 }

@@ -113,10 +113,9 @@ static int redeliver(struct cli_ctx *ctx, const char *id)
 {
     struct err e = { 0 };
     AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
 
-    cli_target(&target, "/v1/deliveries/", str_of(id), "/redeliver");
-    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
+    const char *target = CLI_TARGET("/v1/deliveries/", str_of(id), "/redeliver");
+    if (cli_call(ctx, "POST", target, STR(""), &doc, NULL, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s: %s", id, e.text);
     }
     const struct json *root = json_root(doc);
@@ -146,9 +145,8 @@ int cli_cmd_hook(struct cli_ctx *ctx)
         return test(ctx);
     }
     if (strcmp(verb, "show") == 0 && a->pos_len == 2) {
-        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-        cli_target(&target, "/v1/deliveries/", str_of(a->pos[1]), "");
-        return cli_show(ctx, buf_cstr(&target), cli_view_delivery);
+        const char *target = CLI_TARGET("/v1/deliveries/", str_of(a->pos[1]), "");
+        return cli_show(ctx, target, cli_view_delivery);
     }
     if (strcmp(verb, "redeliver") != 0 || a->pos_len < 2) {
         return cli_fail(CLI_EXIT_USAGE, "agent hook takes deliveries [JOB[/HOOK]], show ID, "

@@ -293,7 +293,6 @@ static bool is_id_of_no_run(struct cli_ctx *ctx, const char *word)
 static int print_worker_log(struct cli_ctx *ctx, const struct json *worker)
 {
     static const char *const of_runs[] = { "follow", "times", "tail", "since", "attempt" };
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     uint64_t bytes = 0;
     for (size_t i = 0; i < ARRAY_LEN(of_runs); i++) {
         if (cli_args_has(&ctx->args, of_runs[i])) {
@@ -302,8 +301,8 @@ static int print_worker_log(struct cli_ctx *ctx, const struct json *worker)
                             of_runs[i]);
         }
     }
-    cli_target(&target, "/v1/workers/", json_slice(worker, "id"), "/logs");
-    return copy_stream(ctx, buf_cstr(&target), false, &bytes);
+    const char *target = CLI_TARGET("/v1/workers/", json_slice(worker, "id"), "/logs");
+    return copy_stream(ctx, target, false, &bytes);
 }
 
 static int print_all_logs(struct cli_ctx *ctx, const char *stream)
@@ -505,10 +504,8 @@ int cli_cmd_payload(struct cli_ctx *ctx)
 
 int cli_fetch_files(struct cli_ctx *ctx, const char *run, const char *dir)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-
-    cli_target(&target, "/v1/runs/", str_of(run), "/files.tar");
-    return cli_unpack(ctx, buf_cstr(&target), dir);
+    const char *target = CLI_TARGET("/v1/runs/", str_of(run), "/files.tar");
+    return cli_unpack(ctx, target, dir);
 }
 
 int cli_cmd_files(struct cli_ctx *ctx)

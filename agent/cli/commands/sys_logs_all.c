@@ -78,13 +78,12 @@ static int print_lines(void *arg, struct str data, struct err *e)
  * knows. Returns true for such an attempt. */
 static bool is_attempt_lost(struct cli_ctx *ctx, const char *run, uint32_t attempt)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
     size_t listed = 0;
 
-    cli_target(&target, "/v1/runs/", str_of(run), "");
-    if (cli_get(ctx, buf_cstr(&target), &doc, &e) != 0) {
+    const char *target = CLI_TARGET("/v1/runs/", str_of(run), "");
+    if (cli_get(ctx, target, &doc, &e) != 0) {
         return true;
     }
     const struct json *first = json_first(json_root(doc), "attempts");
@@ -153,12 +152,11 @@ static int print_runs(struct cli_ctx *ctx, struct printing *p)
 /* Tells a job without such runs from a misspelled name. */
 static int report_no_runs(struct cli_ctx *ctx, const char *job)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct err e;
     int status = 0;
 
-    cli_target(&target, "/v1/jobs/", str_of(job), "");
-    (void)cli_call(ctx, "GET", buf_cstr(&target), STR(""), NULL, &status, &e);
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(job), "");
+    (void)cli_call(ctx, "GET", target, STR(""), NULL, &status, &e);
     return status == 404 ? cli_fail(CLI_EXIT_FAILED, "there is no job '%s' (see 'agent jobs')", job)
                          : cli_fail(CLI_EXIT_OK, "no run of %s matches", job);
 }

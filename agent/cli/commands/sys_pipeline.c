@@ -14,10 +14,8 @@ enum {
 
 int cli_get_pipeline(struct cli_ctx *ctx, struct str run, struct json_doc **ret, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-
-    cli_target(&target, "/v1/runs/", run, "/pipeline");
-    return cli_get(ctx, buf_cstr(&target), ret, e);
+    const char *target = CLI_TARGET("/v1/runs/", run, "/pipeline");
+    return cli_get(ctx, target, ret, e);
 }
 
 size_t cli_show_pipeline(struct cli_ctx *ctx, struct str run)
@@ -151,12 +149,8 @@ static void show_progress(const struct wait *w)
 /* Returns 0 when w->pipeline has ended, or else an exit code. */
 static int await_end(struct wait *w)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-
-    cli_target(&target, "/v1/runs/", str_of(w->id), "/pipeline");
-    struct cli_request req = { .method = "GET",
-                               .target = buf_cstr(&target),
-                               .answer_ms = 2 * CLI_SILENCE_MS };
+    const char *target = CLI_TARGET("/v1/runs/", str_of(w->id), "/pipeline");
+    struct cli_request req = { .method = "GET", .target = target, .answer_ms = 2 * CLI_SILENCE_MS };
     for (;;) {
         struct json_doc *doc = NULL;
         struct err e;
@@ -207,12 +201,11 @@ static int write_output(void *arg, struct str data, struct err *e)
 /* Prints a step's output, and resumes it if the response breaks off. Returns the exit code. */
 static int print_output(struct wait *w, const struct json *run)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct err e;
     int status = 0;
 
-    cli_target(&target, "/v1/runs/", json_slice(run, "id"), "/output");
-    const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
+    const char *target = CLI_TARGET("/v1/runs/", json_slice(run, "id"), "/output");
+    const struct cli_request req = { .method = "GET", .target = target };
     w->written = 0;
     do {
         w->skip = w->written;

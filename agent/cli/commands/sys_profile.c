@@ -53,11 +53,10 @@ int cli_cmd_explain(struct cli_ctx *ctx)
 static void top_row(struct cli_ctx *ctx, struct cli_table *t, const struct json *run)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct err e;
 
-    cli_target(&target, "/v1/runs/", json_slice(run, "id"), "/samples");
-    bool known = cli_get(ctx, buf_cstr(&target), &doc, &e) == 0;
+    const char *target = CLI_TARGET("/v1/runs/", json_slice(run, "id"), "/samples");
+    bool known = cli_get(ctx, target, &doc, &e) == 0;
     cli_view_top_row(t, run, known ? json_root(doc) : NULL);
 }
 
@@ -82,11 +81,9 @@ static int top_once(struct cli_ctx *ctx, struct err *e)
     cli_view_nodes(&ctx->view, json_root(nodes));
     (void)buf_addc(&ctx->out, '\n');
     cli_table_init(&t, cli_top_heads);
-    const struct json *list = json_get(json_root(runs), "runs");
-    if (list != NULL && list->type == JSON_ARRAY) {
-        JSON_EACH (run, list) {
-            top_row(ctx, &t, run);
-        }
+    const struct json *list = json_list(json_root(runs), "runs");
+    JSON_EACH (run, list) {
+        top_row(ctx, &t, run);
     }
     rc = cli_table_render(&t, &ctx->view);
     cli_table_release(&t);

@@ -80,11 +80,10 @@ static int nodes_remove(struct cli_ctx *ctx)
     int code = CLI_EXIT_OK;
 
     for (size_t i = 1; i < ctx->args.pos_len; i++) {
-        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         AUTO_JSON struct json_doc *doc = NULL;
         struct err e;
-        cli_target(&target, "/v1/nodes/", str_of(ctx->args.pos[i]), "");
-        if (cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
+        const char *target = CLI_TARGET("/v1/nodes/", str_of(ctx->args.pos[i]), "");
+        if (cli_call(ctx, "DELETE", target, STR(""), &doc, NULL, &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s", e.text);
         } else {
             (void)buf_addf(&ctx->out, "%s removed\n", ctx->args.pos[i]);
@@ -95,12 +94,11 @@ static int nodes_remove(struct cli_ctx *ctx)
 
 static int activate_node(struct cli_ctx *ctx)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
     struct err e;
 
-    cli_target(&target, "/v1/nodes/", str_of(ctx->args.pos[1]), "/activate");
-    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
+    const char *target = CLI_TARGET("/v1/nodes/", str_of(ctx->args.pos[1]), "/activate");
+    if (cli_call(ctx, "POST", target, STR(""), &doc, NULL, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     (void)buf_addf(&ctx->out, "%s waits for no other node any more\n", ctx->args.pos[1]);
@@ -121,16 +119,15 @@ int cli_cmd_nodes(struct cli_ctx *ctx)
                    : cli_fail(CLI_EXIT_USAGE,
                               "agent nodes takes one NODE, activate NODE, or rm NODE ...");
     }
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct err e = { .code = 0 };
     int status = 0;
-    cli_target(&target, "/v1/nodes/", str_of(ctx->args.pos[0]), "");
+    const char *target = CLI_TARGET("/v1/nodes/", str_of(ctx->args.pos[0]), "");
     /* "ls" lists, as with other commands, unless a node has that name. */
     if (strcmp(ctx->args.pos[0], "ls") == 0 &&
-        cli_call(ctx, "GET", buf_cstr(&target), STR(""), NULL, &status, &e) != 0 && status == 404) {
+        cli_call(ctx, "GET", target, STR(""), NULL, &status, &e) != 0 && status == 404) {
         return cli_show(ctx, "/v1/nodes", cli_view_nodes);
     }
-    return cli_show(ctx, buf_cstr(&target), cli_view_node);
+    return cli_show(ctx, target, cli_view_node);
 }
 
 int cli_cmd_members(struct cli_ctx *ctx)
@@ -248,7 +245,6 @@ static int remove_runs(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "'agent runs rm' takes RUN ..., and no filters");
     }
     for (size_t i = 1; i < a->pos_len; i++) {
-        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         char id[64] = "";
         struct err e;
         /* A pattern or an unset shell variable would resolve to the newest run of any job. */
@@ -256,8 +252,8 @@ static int remove_runs(struct cli_ctx *ctx)
                               strcmp(a->pos[i], "job/") == 0;
         const int rc = is_vague ? err_say(&e, -EINVAL, "name one run, by its id")
                                 : cli_resolve_run_exactly(ctx, a->pos[i], id, sizeof id, &e);
-        cli_target(&target, "/v1/runs/", str_of(id), "");
-        if (rc != 0 || cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, &e) != 0) {
+        const char *target = CLI_TARGET("/v1/runs/", str_of(id), "");
+        if (rc != 0 || cli_call(ctx, "DELETE", target, STR(""), NULL, NULL, &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", a->pos[i], e.text);
         } else if (ctx->view.format != CLI_FORMAT_QUIET) {
             cli_text_line(&ctx->out, "%s removed", id);
@@ -395,9 +391,8 @@ static int remove_each(struct cli_ctx *ctx, remove_fn *remove)
 
 static int remove_job(struct cli_ctx *ctx, const char *name, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    cli_target(&target, "/v1/jobs/", str_of(name), "");
-    return cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, e);
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(name), "");
+    return cli_call(ctx, "DELETE", target, STR(""), NULL, NULL, e);
 }
 
 int cli_cmd_jobs(struct cli_ctx *ctx)
@@ -430,7 +425,6 @@ int cli_cmd_jobs(struct cli_ctx *ctx)
 static int remove_image(struct cli_ctx *ctx, const char *name, struct err *e)
 {
     struct image_ref ref;
-    char digest[DIGEST_TEXT_CAP];
     int rc = image_ref_parse(str_of(name), &ref, e);
     if (rc != 0) {
         return rc;
@@ -438,8 +432,7 @@ static int remove_image(struct cli_ctx *ctx, const char *name, struct err *e)
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     if (ref.digest.algo != DIGEST_NONE) {
         /* A digest removes the manifest with all its tags, through the registry API. */
-        (void)buf_addf(&target, "/v2/%s/manifests/%s", ref.repository,
-                       digest_format(&ref.digest, digest));
+        (void)buf_addf(&target, "/v2/%s/manifests/%s", ref.repository, DIGEST_TEXT(&ref.digest));
     } else {
         struct str host = image_ref_host(str_of(name));
         (void)buf_adds(&target, "/v1/images/");
@@ -607,20 +600,17 @@ static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap
 static int search_older(struct cli_ctx *ctx, struct str start, char *dst, size_t cap, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    cli_target(&target, "/v1/runs?id=", start, "");
-    return cli_get(ctx, buf_cstr(&target), &doc, e) == 0
-               ? search_runs(json_root(doc), start, dst, cap, e)
-               : -ENOENT;
+    const char *target = CLI_TARGET("/v1/runs?id=", start, "");
+    return cli_get(ctx, target, &doc, e) == 0 ? search_runs(json_root(doc), start, dst, cap, e)
+                                              : -ENOENT;
 }
 
 /* Gets the job with this name. Returns false if there is none or the request fails. */
 static bool get_job(struct cli_ctx *ctx, struct str name, struct json_doc **ret_doc, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     int status = 0;
-    cli_target(&target, "/v1/jobs/", name, "");
-    return cli_call(ctx, "GET", buf_cstr(&target), STR(""), ret_doc, &status, e) == 0;
+    const char *target = CLI_TARGET("/v1/jobs/", name, "");
+    return cli_call(ctx, "GET", target, STR(""), ret_doc, &status, e) == 0;
 }
 
 int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap, struct err *e)
@@ -631,9 +621,7 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
     bool is_job = str_starts(w, "job/");
     w = is_run || is_job ? str_slice(w, 4, w.n) : w;
     if (!is_job && ulid_parse(w, &id) == 0) {
-        char text[ULID_TEXT_CAP];
-        ulid_format(id, text);
-        return str_copy(dst, cap, str_of(text));
+        return str_copy(dst, cap, str_of(ULID_TEXT(id)));
     }
     /* Try a job's name before a partial id, because a run's id may happen to end with a job's name.
      */
@@ -642,9 +630,7 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
      * IronWorker task id, because a job's name may look like those. */
     if (rc == -ENOENT && !is_job &&
         (ulid_parse_uuid(w, &id) == 0 || ulid_parse_short(w, &id) == 0)) {
-        char text[ULID_TEXT_CAP];
-        ulid_format(id, text);
-        return str_copy(dst, cap, str_of(text));
+        return str_copy(dst, cap, str_of(ULID_TEXT(id)));
     }
     if (rc == -ENOENT && !is_run && !is_job && str_eqs(w, "last")) {
         rc = newest_run(ctx, STR(""), dst, cap, e);

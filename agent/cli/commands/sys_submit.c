@@ -175,15 +175,14 @@ static int open_payload(const struct cli_ctx *ctx, bool wait, struct payload *lo
  * gives the error. */
 static bool is_job(struct cli_ctx *ctx, struct str name)
 {
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     struct err e = { .code = 0 };
     int status = 0;
 
     if (cli_is_image(name)) {
         return false;
     }
-    cli_target(&target, "/v1/jobs/", name, "");
-    (void)cli_call(ctx, "GET", buf_cstr(&target), STR(""), NULL, &status, &e);
+    const char *target = CLI_TARGET("/v1/jobs/", name, "");
+    (void)cli_call(ctx, "GET", target, STR(""), NULL, &status, &e);
     return status != 404;
 }
 

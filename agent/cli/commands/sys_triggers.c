@@ -178,7 +178,6 @@ static int call_backfill(struct cli_ctx *ctx, const char *at, struct str payload
 static void warn_of_other_date(struct cli_ctx *ctx, const char *at, struct str run)
 {
     enum { DATE_LEN = 10 };
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_JSON struct json_doc *doc = NULL;
     const bool is_range = !cli_args_has(&ctx->args, "at");
     const struct str first = str_of(is_range ? cli_args_value(&ctx->args, "from") : at);
@@ -186,8 +185,8 @@ static void warn_of_other_date(struct cli_ctx *ctx, const char *at, struct str r
     struct str date = str_of(at); /* the times of a range are in UTC already */
     struct err e;
 
-    cli_target(&target, "/v1/runs/", run, "");
-    if (!is_range && cli_get(ctx, buf_cstr(&target), &doc, &e) == 0) {
+    const char *target = CLI_TARGET("/v1/runs/", run, "");
+    if (!is_range && cli_get(ctx, target, &doc, &e) == 0) {
         date = json_slice(json_root(doc), "scheduled_at");
     }
     date = str_slice(date, 0, DATE_LEN);
@@ -328,13 +327,11 @@ static int secret_change(struct cli_ctx *ctx, const char *method, const char *na
 {
     struct err e = { 0 };
     AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
 
-    cli_target(&target, "/v1/secrets/", str_of(name), "");
-    const struct cli_request request = { .method = method,
-                                         .target = buf_cstr(&target),
-                                         .type = "application/octet-stream",
-                                         .body = body };
+    const char *target = CLI_TARGET("/v1/secrets/", str_of(name), "");
+    const struct cli_request request = {
+        .method = method, .target = target, .type = "application/octet-stream", .body = body
+    };
     if (cli_call_as(ctx, &request, &doc, NULL, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s: %s", name, e.text);
     }

@@ -504,7 +504,6 @@ int cli_wait_run(struct cli_ctx *ctx, const char *id, int signals, struct cli_pr
 
 int cli_cmd_wait(struct cli_ctx *ctx)
 {
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     AUTO_JSON struct json_doc *run = NULL;
     struct cli_progress progress;
     struct err e;
@@ -518,9 +517,9 @@ int cli_cmd_wait(struct cli_ctx *ctx)
     if (cli_resolve_run_exactly(ctx, ctx->args.pos[0], id, sizeof id, &e) != 0) {
         return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
     }
-    cli_target(&target, "/v1/runs/", str_of(id), "");
+    const char *target = CLI_TARGET("/v1/runs/", str_of(id), "");
     int status = 0;
-    const int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &run, &status, &e);
+    const int rc = cli_call(ctx, "GET", target, STR(""), &run, &status, &e);
     /* A 5xx may come while another node takes over, which cli_wait_pipeline() waits for. */
     if (cli_args_has(&ctx->args, "pipeline") && (rc == 0 || status >= 500)) {
         return cli_wait_pipeline(ctx, id, -1, &progress);

@@ -36,7 +36,6 @@ int cli_call_worker(struct cli_ctx *ctx, const char *method, const char *word,
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct str w = str_of(word);
-    char text[ULID_TEXT_CAP];
     struct ulid id;
 
     w = str_starts(w, "worker/") ? str_slice(w, strlen("worker/"), w.n) : w;
@@ -44,8 +43,7 @@ int cli_call_worker(struct cli_ctx *ctx, const char *method, const char *word,
     if (rc != 0) {
         return rc;
     }
-    ulid_format(id, text);
-    (void)buf_addf(&target, "/v1/workers/%s", text);
+    (void)buf_addf(&target, "/v1/workers/%s", ULID_TEXT(id));
     return cli_call(ctx, method, buf_cstr(&target), STR(""), ret_doc, NULL, e);
 }
 

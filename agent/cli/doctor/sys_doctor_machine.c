@@ -88,8 +88,6 @@ static void sync_row(struct cli_doctor *d, const char *path)
 static void disk_row(struct cli_doctor *d, const struct settings *s, const char *path)
 {
     struct statfs fs;
-    char free_text[32];
-    char total_text[32];
     if (statfs(path, &fs) != 0) {
         cli_doctor_note(d, CLI_CHECK_DISK, CLI_BAD, "%s: %s", path, reason(errno));
         return;
@@ -100,17 +98,13 @@ static void disk_row(struct cli_doctor *d, const struct settings *s, const char 
     bool few_inodes = fs.f_files > 0 && fs.f_ffree < 100000;
     bool short_of = left < s->store.min_free_bytes || few_inodes;
     cli_doctor_note(d, CLI_CHECK_DISK, short_of ? CLI_WARN : CLI_OK, "%s free of %s on %s (%s)%s",
-                    str_fmt_size(free_text, sizeof(free_text), left),
-                    str_fmt_size(total_text, sizeof(total_text), (uint64_t)fs.f_blocks * unit),
-                    path, name != NULL ? name : "unknown file system",
-                    few_inodes ? ", few inodes" : "");
+                    STR_SIZE_TEXT(left), STR_SIZE_TEXT((uint64_t)fs.f_blocks * unit), path,
+                    name != NULL ? name : "unknown file system", few_inodes ? ", few inodes" : "");
 }
 
 static void memory_row(struct cli_doctor *d)
 {
     struct sysinfo info;
-    char total[32];
-    char left[32];
     if (sysinfo(&info) != 0) {
         return;
     }
@@ -130,8 +124,8 @@ static void memory_row(struct cli_doctor *d)
         }
     }
     cli_doctor_note(d, CLI_CHECK_MEMORY, available < (256ULL << 20) ? CLI_WARN : CLI_OK,
-                    "%s available of %s", str_fmt_size(left, sizeof(left), available),
-                    str_fmt_size(total, sizeof(total), (uint64_t)info.totalram * unit));
+                    "%s available of %s", STR_SIZE_TEXT(available),
+                    STR_SIZE_TEXT((uint64_t)info.totalram * unit));
 }
 
 static void files_row(struct cli_doctor *d)

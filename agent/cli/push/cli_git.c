@@ -168,7 +168,6 @@ bool cli_git_file_has_content(struct cli_git_file file, struct str content)
     AUTO_BUF struct buf with_lf = BUF_INIT(CLI_GIT_INDEX_MAX);
     AUTO_BUF struct buf pointer = BUF_INIT(CLI_GIT_INDEX_MAX);
     struct digest digest = { .algo = DIGEST_NONE };
-    char oid[DIGEST_TEXT_CAP];
 
     for (size_t i = 0; i < content.n; i++) {
         if (!str_starts(str_slice(content, i, 2), "\r\n")) {
@@ -177,7 +176,7 @@ bool cli_git_file_has_content(struct cli_git_file file, struct str content)
     }
     (void)digest_of(DIGEST_SHA256, content.p, content.n, &digest);
     (void)buf_addf(&pointer, "version https://git-lfs.github.com/spec/v1\noid %s\nsize %zu\n",
-                   digest_format(&digest, oid), content.n);
+                   DIGEST_TEXT(&digest), content.n);
     return is_object_name(file.hash, content) || is_object_name(file.hash, buf_str(&with_lf)) ||
            is_object_name(file.hash, buf_str(&pointer));
 }

@@ -95,12 +95,11 @@ static int with_image(const struct json *document, const struct image_ref *image
 {
     const struct json_limits limits = { .keep_numbers = true };
     AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
-    char name[IMAGE_REF_CAP];
     struct json_w w;
 
     json_w_begin(&w, &text);
     json_w_members(&w, document, "code image");
-    json_kv_cstr(&w, "image", image_ref_format(image, name));
+    json_kv_cstr(&w, "image", IMAGE_REF_TEXT(image));
     json_w_end(&w);
     return buf_error(&text) != 0
                ? err_set(e, buf_error(&text),

@@ -81,7 +81,6 @@ void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, co
     struct names left_out = { .text = BUF_INIT(PATH_MAX) };
     uint64_t bytes = 0;
     size_t files = 0;
-    char size[24];
 
     for (size_t i = 1; i < cli_folder_len(f); i++) {
         const struct cli_entry *x = cli_folder_at(f, i);
@@ -102,7 +101,7 @@ void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, co
     }
     if (ctx->view.format != CLI_FORMAT_QUIET) {
         (void)cli_fail(0, "folder '%s': the image gets %zu file%s (%s); left out: %s", dir, files,
-                       files == 1 ? "" : "s", str_fmt_size(size, sizeof size, bytes),
+                       files == 1 ? "" : "s", STR_SIZE_TEXT(bytes),
                        left_out.len != 0 ? finish_names(&left_out) : "nothing");
     }
     buf_release(&left_out.text);

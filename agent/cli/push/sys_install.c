@@ -43,19 +43,17 @@ struct step_args {
  */
 static int preview_run(const struct step_args *x, const char *image, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(CLI_ANSWER_MAX);
     AUTO_JSON struct json_doc *answer = NULL;
     struct str text;
 
-    cli_target(&target, "/v1/jobs/",
-               str_slice(str_of(x->args->job), 0, STR_NAME_MAX - strlen(".install")),
-               ".install/preview");
+    const char *target = CLI_TARGET(
+        "/v1/jobs/", str_slice(str_of(x->args->job), 0, STR_NAME_MAX - strlen(".install")),
+        ".install/preview");
     (void)buf_adds(&body, "{\"pushes_image\":true,\"document\":");
     cli_install_write(&x->install, image, &body);
     (void)buf_addc(&body, '}');
-    const int rc =
-        cli_call(x->to->ctx, "POST", buf_cstr(&target), buf_str(&body), &answer, NULL, e);
+    const int rc = cli_call(x->to->ctx, "POST", target, buf_str(&body), &answer, NULL, e);
     if (rc != 0) {
         return rc;
     }
@@ -69,15 +67,12 @@ static int preview_run(const struct step_args *x, const char *image, struct err 
 static int submit_run(const struct step_args *x, const struct image_ref *image,
                       char id[ULID_TEXT_CAP], struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf document = BUF_INIT(CLI_ANSWER_MAX);
     AUTO_JSON struct json_doc *run = NULL;
-    char name[IMAGE_REF_CAP];
 
-    cli_target(&target, "/v1/jobs/", str_of(x->args->job), "/installs");
-    cli_install_write(&x->install, image_ref_format(image, name), &document);
-    const int rc =
-        cli_call(x->to->ctx, "POST", buf_cstr(&target), buf_str(&document), &run, NULL, e);
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(x->args->job), "/installs");
+    cli_install_write(&x->install, IMAGE_REF_TEXT(image), &document);
+    const int rc = cli_call(x->to->ctx, "POST", target, buf_str(&document), &run, NULL, e);
     if (rc == 0 && str_copy(id, ULID_TEXT_CAP, json_slice(json_root(run), "id")) != 0) {
         return err_say(e, -EPROTO, "the node's answer does not name the install run");
     }
@@ -169,7 +164,6 @@ static int push_result(const struct step_args *x, const char *id, struct buf *fi
                        struct image_blob *ret, struct err *e)
 {
     struct cli_upload *to = x->to;
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_DIGEST_CTX struct digest_ctx *hash = digest_ctx_new(DIGEST_SHA256);
     AUTO_FD int file = cli_open_scratch(e);
     int status = 0;
@@ -177,8 +171,8 @@ static int push_result(const struct step_args *x, const char *id, struct buf *fi
     if (file < 0) {
         return file;
     }
-    cli_target(&target, "/v1/runs/", str_of(id), "/files.tar");
-    const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
+    const char *target = CLI_TARGET("/v1/runs/", str_of(id), "/files.tar");
+    const struct cli_request req = { .method = "GET", .target = target };
     struct transfer t = { .file = file, .hash = hash };
     if (cli_stream(to->ctx, &req, write_piece, &t, &status, e) != 0) {
         return err_prefix(e, "the result of run %s", id);
@@ -222,12 +216,11 @@ static int read_list(void *arg, const char *path, struct buf *out, struct err *e
 static int compute_hash(struct step_args *x, const struct json *base, struct err *e)
 {
     AUTO_BUF struct buf all = BUF_INIT(CLI_ANSWER_MAX);
-    char text[DIGEST_TEXT_CAP];
     struct digest key;
 
     (void)buf_adds(&all, IMAGE_INSTALL_FILES " 2"); /* the version of that list */
     cli_install_write(&x->install, NULL, &all);
-    (void)buf_adds(&all, digest_format(&x->inputs_blob.digest, text));
+    (void)buf_adds(&all, DIGEST_TEXT(&x->inputs_blob.digest));
     for (const struct json *v = json_first(base, "images"); v != NULL; v = v->next) {
         (void)buf_addstr(&all, json_slice(v, "manifest"));
     }
@@ -236,7 +229,7 @@ static int compute_hash(struct step_args *x, const struct json *base, struct err
     }
     (void)digest_of(DIGEST_SHA256, all.data, all.len, &key);
     (void)snprintf(x->hash, sizeof x->hash, "%.*s", IMAGE_INSTALL_TAG_DIGITS,
-                   digest_hex(&key, text));
+                   DIGEST_HEX_TEXT(&key));
     return 0;
 }
 
@@ -257,8 +250,7 @@ static int get_result(const struct step_args *x, const struct cli_install_job *j
                       struct json_doc **ret, struct err *e)
 {
     const struct image_ref ref = name_result(x, job);
-    char name[IMAGE_REF_CAP];
-    const struct cli_base_request request = { .from = image_ref_format(&ref, name),
+    const struct cli_base_request request = { .from = IMAGE_REF_TEXT(&ref),
                                               .dry = x->args->dry,
                                               .no_upstream = true,
                                               .same_tenant = job != x->own };

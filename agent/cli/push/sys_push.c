@@ -44,14 +44,13 @@ static int push_blob(struct push *p, const char *member, const struct digest *d,
 {
     struct cli_member m = { .fd = -1 };
     bool there = false;
-    char text[DIGEST_TEXT_CAP];
     int rc = cli_upload_has(&p->to, d, &there, e);
     if (rc == 0 && !there) {
         rc = cli_archive_member(p->archive, member, &m, e);
         rc = rc == 0 ? cli_upload_blob(&p->to, d, m.size, member_source, &m, e) : rc;
         fd_close(m.fd);
     }
-    return rc == 0 ? 0 : err_prefix(e, "blob %s", digest_format(d, text));
+    return rc == 0 ? 0 : err_prefix(e, "blob %s", DIGEST_TEXT(d));
 }
 
 /* Returns the reference to upload a manifest under: the target's tag, or the digest d if the target
@@ -67,11 +66,7 @@ static const char *reference_of(const struct push *p, const struct digest *d,
 /* Returns the image with this digest from the node's list, or NULL if it is no longer there. */
 static const struct json *image_of(const struct json *list, const char *digest)
 {
-    const struct json *images = json_get(list, "images");
-    if (images == NULL || images->type != JSON_ARRAY) {
-        return NULL;
-    }
-    JSON_EACH (image, images) {
+    JSON_EACH (image, json_list(list, "images")) {
         if (str_eqs(json_slice(image, "digest"), digest)) {
             return image;
         }
@@ -84,11 +79,10 @@ static const struct json *image_of(const struct json *list, const char *digest)
  * become the user "nobody" in a run. */
 static int facts_say(struct push *p, const struct json *facts, struct err *e)
 {
-    char name[IMAGE_REF_CAP];
     struct str arch = json_slice(facts, "arch");
     double owners = cli_json_num(facts, "owners_replaced");
 
-    image_ref_format(&p->to.ref, name);
+    const char *name = IMAGE_REF_TEXT(&p->to.ref);
     if (str_eqs(arch, "386") || str_eqs(arch, "arm")) {
         return err_say(e, -ENOTSUP,
                        "the program that %s starts is a 32-bit one, which no sandbox runs: build "
@@ -108,10 +102,9 @@ static int facts_say(struct push *p, const struct json *facts, struct err *e)
 static int await_look(struct push *p, const struct digest *d, struct err *e)
 {
     enum { MOST_MS = 20000, PAUSE_FIRST_MS = 5, PAUSE_MAX_MS = 640 };
-    char text[DIGEST_TEXT_CAP];
     uint64_t begun = sys_mono_ms();
 
-    digest_format(d, text);
+    const char *text = DIGEST_TEXT(d);
     for (uint64_t tries = 1; p->to.ref.tag[0] != '\0' && sys_mono_ms() - begun < MOST_MS; tries++) {
         AUTO_JSON struct json_doc *doc = NULL;
         int rc = cli_get(p->to.ctx, "/v1/images", &doc, NULL);
@@ -163,11 +156,10 @@ static int push_document(struct push *p, const struct image_descriptor *d, unsig
                          const char *reference, struct err *e)
 {
     AUTO_BUF struct buf document = BUF_INIT(IMAGE_MANIFEST_MAX);
-    char path[IMAGE_BLOB_PATH_CAP];
     if (depth > IMAGE_INDEX_DEPTH_MAX) {
         return err_say(e, -E2BIG, "the image's indexes (lists of platforms) are nested too deeply");
     }
-    int rc = cli_archive_read(p->archive, image_layout_blob(&d->digest, path), IMAGE_MANIFEST_MAX,
+    int rc = cli_archive_read(p->archive, IMAGE_BLOB_PATH_TEXT(&d->digest), IMAGE_MANIFEST_MAX,
                               &document, e);
     if (rc != 0) {
         return rc;
@@ -211,9 +203,8 @@ static bool is_partial(struct push *p, const struct image_manifest *index)
 static int narrow(struct push *p, struct image_descriptor *d, struct err *e)
 {
     AUTO_BUF struct buf document = BUF_INIT(IMAGE_MANIFEST_MAX);
-    char path[IMAGE_BLOB_PATH_CAP];
     struct image_manifest m;
-    int rc = cli_archive_read(p->archive, image_layout_blob(&d->digest, path), IMAGE_MANIFEST_MAX,
+    int rc = cli_archive_read(p->archive, IMAGE_BLOB_PATH_TEXT(&d->digest), IMAGE_MANIFEST_MAX,
                               &document, e);
     if (rc == 0) {
         rc = image_manifest_parse(buf_str(&document), str_of(d->media_type), &m, e);

@@ -207,7 +207,6 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
                                               .dry = args->dry,
                                               .is_refreshed = args->is_base_refreshed };
     char prefix[STR_NAME_MAX + 2];
-    char hex[DIGEST_TEXT_CAP];
 
     cli_folder_init(&p.folder);
     int rc = place_read(&p, args->at != NULL ? args->at : "/app", e);
@@ -236,7 +235,7 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
     if (args->job != NULL) {
         image_code_tag_prefix(args->job, to->ref.repository, prefix);
         (void)snprintf(to->ref.tag, sizeof to->ref.tag, "%s%.*s", prefix, IMAGE_CODE_TAG_DIGITS,
-                       is_digest_known ? digest_hex(&ret->digest, hex) : "new");
+                       is_digest_known ? DIGEST_HEX_TEXT(&ret->digest) : "new");
     }
     return args->dry ? 0 : cli_image_send(&p.image, to, to->ref.tag, e);
 }

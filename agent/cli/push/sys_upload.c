@@ -9,9 +9,8 @@ int cli_upload_has(struct cli_upload *u, const struct digest *d, bool *ret_there
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     AUTO_BUF struct buf answer = BUF_INIT(64 * 1024);
-    char text[DIGEST_TEXT_CAP];
     int status = 0;
-    (void)buf_addf(&target, "/v2/%s/blobs/%s", u->ref.repository, digest_format(d, text));
+    (void)buf_addf(&target, "/v2/%s/blobs/%s", u->ref.repository, DIGEST_TEXT(d));
     const struct cli_request req = { .method = "HEAD", .target = buf_cstr(&target) };
     int rc = cli_http_call(u->ctx->http, &req, &answer, &status, e);
     /* A response to HEAD has no error text. So a 403 is ignored here, and the upload reports the
@@ -151,16 +150,13 @@ int cli_upload_manifest(struct cli_upload *u, struct str document, const char *t
 
 void cli_upload_report(struct cli_upload *u, const struct digest *d)
 {
-    char text[DIGEST_TEXT_CAP];
     struct buf *out = &u->ctx->out;
     cli_progress_clear(&u->progress);
     if (u->ctx->view.format == CLI_FORMAT_QUIET) {
-        (void)buf_addf(out, "%s\n", digest_format(d, text));
+        (void)buf_addf(out, "%s\n", DIGEST_TEXT(d));
     } else {
-        char name[IMAGE_REF_CAP];
-        (void)buf_addf(out, "%s %s, %u of %u blobs were new, %s sent\n",
-                       image_ref_format(&u->ref, name), digest_format(d, text), u->blobs_new,
-                       u->blobs, CLI_BYTES((double)u->bytes_new));
+        (void)buf_addf(out, "%s %s, %u of %u blobs were new, %s sent\n", IMAGE_REF_TEXT(&u->ref),
+                       DIGEST_TEXT(d), u->blobs_new, u->blobs, CLI_BYTES((double)u->bytes_new));
     }
     u->blobs = u->blobs_new = 0;
     u->bytes_new = 0;

@@ -36,16 +36,14 @@ void cli_view_top_row(struct cli_table *t, const struct json *run, const struct 
 {
     static const char *const flows[] = { "io_read_bytes", "io_write_bytes" };
     static const char bandwidth[] = "memory_bandwidth_bytes";
-    const struct json *list = json_get(samples, "samples");
+    const struct json *list = json_list(samples, "samples");
     const struct json *last = NULL;
     const struct json *before = NULL;
     struct str job = json_slice(run, "job");
 
-    if (list != NULL && list->type == JSON_ARRAY) {
-        JSON_EACH (s, list) {
-            before = last;
-            last = s;
-        }
+    JSON_EACH (s, list) {
+        before = last;
+        last = s;
     }
     cli_table_cell(t, CLI_BOLD, json_slice(run, "id"));
     cli_table_cell(t, CLI_PLAIN, job.n > 0 ? job : json_slice(run, "image"));

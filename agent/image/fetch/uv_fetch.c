@@ -422,10 +422,8 @@ static int check_document(struct fetch_job *job, struct err *e)
     struct digest got;
     (void)digest_of(want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256, text.p, text.n, &got);
     if (want->algo != DIGEST_NONE && !digest_eq(want, &got)) {
-        char a[DIGEST_TEXT_CAP];
-        char b[DIGEST_TEXT_CAP];
-        return err_say(e, -EBADMSG, "digest mismatch: expected %s, received %s",
-                       digest_format(want, a), digest_format(&got, b));
+        return err_say(e, -EBADMSG, "digest mismatch: expected %s, received %s", DIGEST_TEXT(want),
+                       DIGEST_TEXT(&got));
     }
     int r = image_manifest_parse(text, str_of(job->type), &doc->m, e);
     if (r == 0) {
@@ -576,14 +574,13 @@ static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
 static void ask_document(struct image_fetch *t)
 {
     char target[2 * IMAGE_NAME_MAX + DIGEST_TEXT_CAP];
-    char digest[DIGEST_TEXT_CAP];
     struct image_fetch_doc *doc = doc_of(t->job);
     const struct image_ask_events ev = {
         .on_head = answer_head, .on_data = answer_data, .on_done = answer_done, .arg = t
     };
     bool by_tag = doc->digest.algo == DIGEST_NONE;
     snprintf(target, sizeof(target), "/v2/%s/manifests/%s", t->origins->v[t->current].repository,
-             by_tag ? t->job->tag : digest_format(&doc->digest, digest));
+             by_tag ? t->job->tag : DIGEST_TEXT(&doc->digest));
     buf_reset(&doc->text);
     fetch_move(t, FETCH_ASKING);
     t->ask = image_ask_start(t->fetcher, t->origins, t->current, target, accept_all, 0,

@@ -412,7 +412,6 @@ static void write_done(void *b)
 static void finish_done(void *arg)
 {
     struct image_fetch_blob *b = arg;
-    char text[DIGEST_TEXT_CAP];
     if (digest_eq(&b->file->got, &b->file->want)) {
         if (!job_failed(b)) {
             blob_end(b, 0);
@@ -420,7 +419,7 @@ static void finish_done(void *arg)
         return;
     }
     err_say(&b->error, -EBADMSG, "digest mismatch: expected %s, received %s", b->text,
-            digest_format(&b->file->got, text));
+            DIGEST_TEXT(&b->file->got));
     b->wrong = true;
     b->restart = true;
     if ((b->given & (b->given - 1)) == 0) {
@@ -602,8 +601,7 @@ static void kick(void *arg)
 
 static void blob_key(const struct image_descriptor *d, char dst[KEY_CAP])
 {
-    char text[DIGEST_TEXT_CAP];
-    snprintf(dst, KEY_CAP, "%s/%llu", digest_format(&d->digest, text), (unsigned long long)d->size);
+    snprintf(dst, KEY_CAP, "%s/%llu", DIGEST_TEXT(&d->digest), (unsigned long long)d->size);
 }
 
 static struct image_fetch_blob *blob_new(struct image_fetcher *f, const struct image_descriptor *d,

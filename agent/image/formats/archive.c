@@ -162,9 +162,8 @@ int image_layout_check(struct str text, struct err *e)
 
 char *image_layout_blob(const struct digest *d, char dst[IMAGE_BLOB_PATH_CAP])
 {
-    char hex[DIGEST_TEXT_CAP];
     int n = snprintf(dst, IMAGE_BLOB_PATH_CAP, "blobs/%s/%s", digest_algo_name(d->algo),
-                     digest_hex(d, hex));
+                     DIGEST_HEX_TEXT(d));
     INSIST(n > 0 && n < IMAGE_BLOB_PATH_CAP);
     return dst;
 }

@@ -47,7 +47,6 @@ static void write_command(struct json_w *w, const char *const *command)
 static void write_config(const struct image_extend_args *a, struct buf *out)
 {
     const struct json *config = json_get(a->base_config, "config");
-    char text[DIGEST_TEXT_CAP];
     struct json_w w;
 
     json_w_begin(&w, out);
@@ -69,7 +68,7 @@ static void write_config(const struct image_extend_args *a, struct buf *out)
         json_w_value(&w, v);
     }
     for (size_t i = 0; i < a->layers_len; i++) {
-        json_w_cstr(&w, digest_format(&a->layers[i].digest, text));
+        json_w_cstr(&w, DIGEST_TEXT(&a->layers[i].digest));
     }
     json_w_end(&w);
     json_w_end(&w);
@@ -81,11 +80,9 @@ static void write_config(const struct image_extend_args *a, struct buf *out)
 static void write_descriptor(struct json_w *w, const char *type, const struct image_blob *blob,
                              const struct json *platform)
 {
-    char text[DIGEST_TEXT_CAP];
-
     json_w_obj(w);
     json_kv_cstr(w, "mediaType", type);
-    json_kv_cstr(w, "digest", digest_format(&blob->digest, text));
+    json_kv_cstr(w, "digest", DIGEST_TEXT(&blob->digest));
     json_kv_u64(w, "size", blob->size);
     if (platform != NULL) {
         json_kv_value(w, "platform", platform);

@@ -508,10 +508,9 @@ void image_platform_level(struct image_platform *p, unsigned level)
 
 static void write_descriptor(struct json_w *w, const struct image_descriptor *d)
 {
-    char text[DIGEST_TEXT_CAP];
     json_w_obj(w);
     json_kv_cstr(w, "mediaType", d->media_type);
-    json_kv_cstr(w, "digest", digest_format(&d->digest, text));
+    json_kv_cstr(w, "digest", DIGEST_TEXT(&d->digest));
     json_kv_u64(w, "size", d->size);
     json_w_end(w);
 }
@@ -519,7 +518,6 @@ static void write_descriptor(struct json_w *w, const struct image_descriptor *d)
 int image_config_write(const struct digest *diff_ids, size_t len, struct buf *out)
 {
     struct image_platform host;
-    char text[DIGEST_TEXT_CAP];
     struct json_w w;
     image_platform_host(&host);
     json_w_begin(&w, out);
@@ -531,7 +529,7 @@ int image_config_write(const struct digest *diff_ids, size_t len, struct buf *ou
     json_kv_cstr(&w, "type", "layers");
     json_kv_arr(&w, "diff_ids");
     for (size_t i = 0; i < len; i++) {
-        json_w_cstr(&w, digest_format(&diff_ids[i], text));
+        json_w_cstr(&w, DIGEST_TEXT(&diff_ids[i]));
     }
     json_w_end(&w);
     json_w_end(&w);

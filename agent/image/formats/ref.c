@@ -149,12 +149,10 @@ int image_ref_parse(struct str s, struct image_ref *ret, struct err *e)
 
 char *image_ref_format(const struct image_ref *ref, char dst[IMAGE_REF_CAP])
 {
-    char digest[DIGEST_TEXT_CAP];
     bool has = ref->digest.algo != DIGEST_NONE;
-    digest_format(&ref->digest, digest);
     int n =
         snprintf(dst, IMAGE_REF_CAP, "%s%s%s%s%s", ref->repository, ref->tag[0] != '\0' ? ":" : "",
-                 ref->tag, has && ref->repository[0] != '\0' ? "@" : "", digest);
+                 ref->tag, has && ref->repository[0] != '\0' ? "@" : "", DIGEST_TEXT(&ref->digest));
     INSIST(n >= 0 && n < IMAGE_REF_CAP);
     return dst;
 }

@@ -294,8 +294,7 @@ static void blob_run(struct image_reg_job *job)
 
 static void blob_headers(struct http_req *req, const struct digest *d)
 {
-    char text[DIGEST_TEXT_CAP];
-    digest_format(d, text);
+    const char *text = DIGEST_TEXT(d);
     image_reg_headers(req);
     http_res_header(req, "Docker-Content-Digest", text);
     http_res_headerf(req, "ETag", "\"%s\"", text);
@@ -420,8 +419,7 @@ static void accepted_answer(struct image_reg_op *op)
 
 void image_reg_created_blob(struct http_req *req, const char *repo, const struct digest *d)
 {
-    char text[DIGEST_TEXT_CAP];
-    digest_format(d, text);
+    const char *text = DIGEST_TEXT(d);
     image_reg_headers(req);
     http_res_headerf(req, "Location", "/v2/%s/blobs/%s", repo, text);
     http_res_header(req, "Docker-Content-Digest", text);
@@ -747,7 +745,6 @@ static void referrers_run(struct image_reg_job *job)
 
 static void referrers_answer(struct image_reg_op *op)
 {
-    char text[DIGEST_TEXT_CAP];
     if (answered(op)) {
         return;
     }
@@ -758,9 +755,8 @@ static void referrers_answer(struct image_reg_op *op)
         AUTO_BUF struct buf type = BUF_INIT(3 * IMAGE_MEDIA_TYPE_MAX);
         form_encode(&type, str_of(op->job->type));
         http_res_headerf(op->req, "Link", "</v2/%s/referrers/%s?last=%s%s%s>; rel=\"next\"",
-                         op->job->route.ref.repository,
-                         digest_format(&op->job->route.ref.digest, text), op->job->next,
-                         type.len > 0 ? "&artifactType=" : "", buf_cstr(&type));
+                         op->job->route.ref.repository, DIGEST_TEXT(&op->job->route.ref.digest),
+                         op->job->next, type.len > 0 ? "&artifactType=" : "", buf_cstr(&type));
     }
     answer_list(op->req, IMAGE_TYPE_OCI_INDEX, &op->job->body);
 }

@@ -161,9 +161,8 @@ static int pin_locked(struct image_store *s, const char *text)
 
 int image_store_pin(struct image_store *s, const struct digest *d)
 {
-    char text[DIGEST_TEXT_CAP];
     pthread_mutex_lock(&s->brief);
-    int r = pin_locked(s, digest_format(d, text));
+    int r = pin_locked(s, DIGEST_TEXT(d));
     pthread_mutex_unlock(&s->brief);
     return r;
 }

@@ -126,10 +126,9 @@ int image_store_base_now(struct image_store *s, const struct image_base_request 
 {
     const struct image_descriptor top = { .digest = request->digest };
     struct reading r = { .store = s, .request = request };
-    char text[DIGEST_TEXT_CAP];
 
     json_w_begin(&r.w, out);
-    json_kv_cstr(&r.w, "digest", digest_format(&request->digest, text));
+    json_kv_cstr(&r.w, "digest", DIGEST_TEXT(&request->digest));
     json_kv_arr(&r.w, "images");
     const int rc = read_document(&r, &top, 0, e);
     json_w_end(&r.w);

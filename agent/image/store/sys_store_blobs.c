@@ -20,8 +20,7 @@ enum {
 /* Writes the blob's directory, "sha256/ab", and its path, "sha256/ab/<hex>". */
 static void blob_name(const struct digest *d, char dir[16], char name[BLOB_NAME_CAP])
 {
-    char hex[DIGEST_TEXT_CAP];
-    digest_hex(d, hex);
+    const char *hex = DIGEST_HEX_TEXT(d);
     snprintf(dir, 16, "%s/%.2s", digest_algo_name(d->algo), hex);
     snprintf(name, BLOB_NAME_CAP, "%s/%s", dir, hex);
 }
@@ -152,10 +151,9 @@ static int publish_upload(struct image_store *s, const char *name, const struct 
 {
     char dir[16];
     char path[BLOB_NAME_CAP];
-    char text[DIGEST_TEXT_CAP];
     int AUTO_FD dirfd = -1;
     blob_name(d, dir, path);
-    digest_format(d, text);
+    const char *text = DIGEST_TEXT(d);
     int r = blob_dir(s, dir, &dirfd, e);
     if (r < 0) {
         return r;
@@ -258,10 +256,9 @@ int image_store_blob_open(struct image_store *s, const struct digest *d, uint64_
 int image_blob_load(struct image_store *s, const struct digest *d, size_t max, struct buf *out,
                     struct err *e)
 {
-    char text[DIGEST_TEXT_CAP];
     uint64_t size = 0;
     struct digest got;
-    digest_format(d, text);
+    const char *text = DIGEST_TEXT(d);
     int AUTO_FD fd = image_store_blob_open(s, d, &size);
     if (fd < 0) {
         return err_say(e, fd, "blob %s is not on this node", text);
@@ -323,9 +320,8 @@ static int find_link(struct image_store *s, const char *repo, const char *digest
 int image_blob_stat(struct image_store *s, const char *repo, const struct digest *d,
                     uint64_t *ret_size, struct err *e)
 {
-    char text[DIGEST_TEXT_CAP];
     pthread_mutex_lock(&s->lock);
-    int r = find_link(s, repo, digest_format(d, text), ret_size, e);
+    int r = find_link(s, repo, DIGEST_TEXT(d), ret_size, e);
     pthread_mutex_unlock(&s->lock);
     return r;
 }
@@ -381,9 +377,8 @@ static int delete_link(struct image_store *s, const char *repo, const char *dige
 int image_blob_delete(struct image_store *s, const char *repo, const struct digest *d,
                       struct err *e)
 {
-    char text[DIGEST_TEXT_CAP];
     pthread_mutex_lock(&s->lock);
-    int r = delete_link(s, repo, digest_format(d, text), e);
+    int r = delete_link(s, repo, DIGEST_TEXT(d), e);
     pthread_mutex_unlock(&s->lock);
     return r;
 }

@@ -432,13 +432,12 @@ static int delete_locked(struct image_store *s, const struct image_ref *ref,
                          struct image_pruned *ret, struct err *e)
 {
     struct candidate c;
-    char text[IMAGE_REF_CAP];
     bool whole = ref->digest.algo == DIGEST_NONE && ref->tag[0] == '\0';
     bool by_tag = ref->digest.algo == DIGEST_NONE && !whole;
     int64_t repo = image_db_repo(&s->db, ref->repository, false, e);
     int r = repo < 0 ? (int)repo : next_of_ref(s, repo, ref, &c, e);
     if (r == 0) {
-        return err_say(e, -ENOENT, "no image '%s' on this node", image_ref_format(ref, text));
+        return err_say(e, -ENOENT, "no image '%s' on this node", IMAGE_REF_TEXT(ref));
     }
     while (r == 1) {
         ret->images++;

@@ -60,8 +60,7 @@ int image_manifest_find(struct image_store *s, const struct image_ref *ref,
 static int need_blob(struct image_store *s, int64_t repo, const struct image_descriptor *d,
                      struct err *e)
 {
-    char text[DIGEST_TEXT_CAP];
-    digest_format(&d->digest, text);
+    const char *text = DIGEST_TEXT(&d->digest);
     sqlite3_stmt AUTO_QUERY *q =
         image_db_query(&s->db, "SELECT b.size FROM links l JOIN blobs b USING(digest)"
                                " WHERE l.repo = ?1 AND l.digest = ?2");
@@ -102,11 +101,10 @@ static int check_blobs(struct image_store *s, int64_t repo, const struct image_m
 static int add_ref(struct image_store *s, const char *manifest, const struct digest *d,
                    enum image_ref_kind kind, struct err *e)
 {
-    char text[DIGEST_TEXT_CAP];
     sqlite3_stmt *q = image_db_query(
         &s->db, "INSERT OR IGNORE INTO refs(manifest, digest, kind) VALUES(?1, ?2, ?3)");
     image_db_text(q, 1, manifest);
-    image_db_text(q, 2, digest_format(d, text));
+    image_db_text(q, 2, DIGEST_TEXT(d));
     image_db_int(q, 3, (int64_t)kind);
     return image_db_run(&s->db, q, e);
 }
@@ -132,7 +130,6 @@ static int add_manifest(struct image_store *s, const char *digest, size_t size,
                         const struct image_manifest *m, const struct image_config *config,
                         struct err *e)
 {
-    char subject[DIGEST_TEXT_CAP];
     const uint64_t total = size + image_manifest_count_blob_bytes(m);
     sqlite3_stmt *q = image_db_query(
         &s->db, "INSERT INTO manifests(digest, media_type, size, total, layers, created, subject,"
@@ -144,7 +141,7 @@ static int add_manifest(struct image_store *s, const char *digest, size_t size,
     image_db_int(q, 4, (int64_t)(total & INT64_MAX));
     image_db_int(q, 5, m->index ? 0 : (int64_t)m->entries_len);
     image_db_int(q, 6, config->created_us);
-    image_db_text(q, 7, m->has_subject ? digest_format(&m->subject, subject) : NULL);
+    image_db_text(q, 7, m->has_subject ? DIGEST_TEXT(&m->subject) : NULL);
     image_db_text(q, 8, m->artifact_type);
     image_db_text(q, 9, m->annotations);
     int r = image_db_run(&s->db, q, e);
@@ -304,7 +301,6 @@ int image_manifest_put(struct image_store *s, const char *repo, const struct dig
 static int delete_rows(struct image_store *s, int64_t repo, const struct image_ref *ref,
                        const struct image_manifest_info *info, struct err *e)
 {
-    char text[DIGEST_TEXT_CAP];
     sqlite3_stmt *q;
     if (ref->digest.algo == DIGEST_NONE) {
         image_store_note_untagged(s, repo, ref->tag);
@@ -313,7 +309,7 @@ static int delete_rows(struct image_store *s, int64_t repo, const struct image_r
         image_db_text(q, 2, ref->tag);
         return image_db_run(&s->db, q, e);
     }
-    digest_format(&info->digest, text);
+    const char *text = DIGEST_TEXT(&info->digest);
     q = image_db_query(&s->db, "DELETE FROM tags WHERE repo = ?1 AND digest = ?2");
     image_db_int(q, 1, repo);
     image_db_text(q, 2, text);

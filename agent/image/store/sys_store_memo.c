@@ -39,10 +39,9 @@ void image_memo_keep(struct image_store *s, const struct image_ref *ref, const s
 
 int image_store_known(struct image_store *s, const struct image_ref *ref, struct digest *ret)
 {
-    char text[IMAGE_REF_CAP];
     int rc = -EAGAIN;
     uint64_t now = sys_mono_ms();
-    image_ref_format(ref, text);
+    const char *text = IMAGE_REF_TEXT(ref);
     if (pthread_mutex_trylock(&s->lock) != 0) {
         return rc;
     }

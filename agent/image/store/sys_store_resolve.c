@@ -43,11 +43,10 @@ static int find_digest(struct image_store *s, const struct digest *d,
  * still run on a full disk. */
 static void count_use(struct image_store *s, const struct digest *d)
 {
-    char text[DIGEST_TEXT_CAP];
     int64_t now = sys_wall_us();
     sqlite3_stmt *q =
         image_db_query(&s->db, "UPDATE holds SET used = ?2 WHERE digest = ?1 AND used < ?3");
-    image_db_text(q, 1, digest_format(d, text));
+    image_db_text(q, 1, DIGEST_TEXT(d));
     image_db_int(q, 2, now);
     image_db_int(q, 3, now - (int64_t)USE_EVERY_S * 1000000);
     (void)image_db_run(&s->db, q, NULL);
@@ -151,7 +150,6 @@ static int take_layers(struct image_store *s, const struct image_manifest *m,
     image->layers_len = m->entries_len;
     for (size_t i = 0; i < m->entries_len; i++) {
         struct image_resolved_layer *layer = &image->layers[i];
-        char text[DIGEST_TEXT_CAP];
         uint64_t size = 0;
         layer->digest = m->entries[i].digest;
         layer->diff_id = image->config.diff_ids[i];
@@ -160,7 +158,7 @@ static int take_layers(struct image_store *s, const struct image_manifest *m,
         int AUTO_FD fd = image_store_blob_open(s, &layer->digest, &size);
         if (fd < 0 || size != layer->size) {
             return err_say(e, -ENOENT, "layer %s of the image is not on this node",
-                           digest_format(&layer->digest, text));
+                           DIGEST_TEXT(&layer->digest));
         }
         image->size += size;
     }
@@ -253,8 +251,7 @@ int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,
         } else {
             image_resolved_free(image);
         }
-        char text[IMAGE_REF_CAP];
-        err_prefix(e, "image '%s'", image_ref_format(ref, text));
+        err_prefix(e, "image '%s'", IMAGE_REF_TEXT(ref));
         return r;
     }
     pthread_mutex_lock(&s->lock);

@@ -115,7 +115,6 @@ static int rehash(struct image_blob_file *f)
 void image_blob_file_commit(void *file)
 {
     struct image_blob_file *f = file;
-    char text[DIGEST_TEXT_CAP];
     f->rc = image_store_share(f->store, f->prefix, f->size, &f->error);
     if (f->rc < 0) {
         return;
@@ -130,6 +129,6 @@ void image_blob_file_commit(void *file)
                                       &f->error)
                 : err_say(&f->error, -EBADMSG,
                           "digest mismatch: the received content has the digest %s",
-                          digest_format(&f->got, text));
+                          DIGEST_TEXT(&f->got));
     f->committed = f->rc == 0;
 }

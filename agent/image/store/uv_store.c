@@ -95,10 +95,9 @@ static void resolve_done(const struct store_call *call, struct store_op *op)
 {
     unsigned max = op->store->opt.layers_max;
     if (op->status == 0 && op->image->layers_len > max) {
-        char text[IMAGE_REF_CAP];
         op->status =
             err_say(&op->error, -ENOTSUP, "image '%s' has %zu layers; image.layers allows %u",
-                    image_ref_format(&op->ref, text), op->image->layers_len, max);
+                    IMAGE_REF_TEXT(&op->ref), op->image->layers_len, max);
         op->image = image_resolved_free(op->image);
     }
     call->fn.resolve(call->arg, op->status, TAKE(op->image), &op->error);

@@ -44,7 +44,6 @@ void node_acknowledge_problem(struct node *n, struct str job, enum problem_code 
                               int64_t until_us, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    char until[TIME_TEXT_CAP];
     char key[KEY_CAP];
     struct err e = { 0 };
 
@@ -56,8 +55,9 @@ void node_acknowledge_problem(struct node *n, struct str job, enum problem_code 
         callbacks_chat_clear_failure_state(n, key);
     }
     const int64_t before_us = read_acknowledgement(n, job, code, key).until_us;
-    (void)time_format(until_us > before_us ? until_us : before_us, until);
-    int rc = triggers_write_row(n, TABLE_FIRED, str_of(key), str_of(until), NULL, NULL, &e);
+    int rc = triggers_write_row(n, TABLE_FIRED, str_of(key),
+                                str_of(TIME_TEXT(until_us > before_us ? until_us : before_us)),
+                                NULL, NULL, &e);
     if (rc == 0 && (rc = table_confirm(n->table, query_written, q)) != 0) {
         (void)err_set(&e, rc, "cannot confirm the acknowledgement with the members");
     }
