@@ -3,8 +3,8 @@
  *
  * A push or a deletion writes the row. So does a node whose store has a later tag than the row:
  * a tag that was pulled from an upstream, stored by release 0.3.0, or pushed just before a crash.
- * Such a write can replace a later row that its node had not received yet; every node that sees
- * this happen writes the later row again.
+ * Such a write can replace a later row that its node had not received yet, so the table keeps the
+ * later of the two (table_keep_joined()).
  */
 #include <errno.h>
 #include <stdio.h>
@@ -431,7 +431,6 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
 {
     struct node *n = arg;
     struct tag_state now;
-    struct tag_state before;
     struct image_ref ref;
 
     n->supply->replicas_due = n->supply->replicas_due || !is_alias(n, row, old);
@@ -440,18 +439,27 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
         supply_tag_ref(old->key, &ref)) {
         supply_hub_note_removed_tag(n, ref.repository, old);
     }
-    if (!has_state) {
-        return;
-    }
-    if (old != NULL && supply_tag_state_parse(old->value, &before) &&
-        supply_tag_state_later(&before, &now)) {
-        (void)row_write(n, row->key, &before, NULL, NULL);
-    } else {
+    if (has_state) {
         supply_retag(n, row->key);
     }
 }
 
+static bool keep_later_state(const struct table_row_view *row, const struct table_row_view *old,
+                             struct buf *out)
+{
+    struct tag_state now;
+    struct tag_state before;
+
+    if (!supply_tag_state_parse(row->value, &now) || !supply_tag_state_parse(old->value, &before) ||
+        !supply_tag_state_later(&before, &now)) {
+        return false;
+    }
+    (void)buf_addstr(out, old->value);
+    return true;
+}
+
 int supply_tags_start(struct node *n)
 {
+    table_keep_joined(n->table, TABLE_TAG, keep_later_state);
     return table_watch(n->table, &n->scope, TABLE_TAG, row_came, n);
 }

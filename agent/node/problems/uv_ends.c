@@ -4,6 +4,7 @@
  * A node writes the row when it knows a later end than the row has, unless both are successes. No
  * row counts as a success, so a job that never fails causes no write. Each node compares again
  * when the row changes (uv_success.c), so the latest end wins even if two nodes write at once.
+ * A join of rows could not do that, because the latest end may be a success that no row has.
  * Ends are ordered by the shared table's clock, since two machines' clocks may differ by a minute.
  * A success for another past time of a schedule, as in a backfill, does not replace a failure.
  * The row of a success has the failure before it as "former".
