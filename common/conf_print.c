@@ -4,7 +4,6 @@
 #include <stdio.h>
 
 #include "common/conf.h"
-#include "common/conf_value.h"
 #include "common/insist.h"
 
 static void put_size(struct buf *out, uint64_t v)

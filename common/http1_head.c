@@ -6,7 +6,6 @@
 #include <http_parser.h>
 
 #include "common/http1_internal.h"
-#include "common/insist.h"
 
 /* May c appear in a token, such as a method or a header name (RFC 9110, 5.6.2)? */
 static bool token_char(unsigned char c)

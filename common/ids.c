@@ -1,7 +1,6 @@
 #include "common/ids.h"
 
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "common/insist.h"

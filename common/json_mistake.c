@@ -1,8 +1,6 @@
 /* Recognizes common mistakes in hand-written JSON, so that the error message can name them. */
 #include "common/json.h"
 
-#include <stdio.h>
-
 #include "common/insist.h"
 
 /* Mistakes that are recognized by their first characters. */

@@ -1,6 +1,5 @@
 /* The JSON writer. It appends directly to the buffer, whose sticky error makes a check after each
  * append unnecessary. */
-#include <errno.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>

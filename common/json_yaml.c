@@ -11,7 +11,6 @@
 #include <stdlib.h>
 #include <yaml.h>
 
-#include "common/insist.h"
 #include "common/json.h"
 #include "common/mem.h"
 

@@ -1,7 +1,5 @@
 #include "common/limits.h"
 
-#include "common/insist.h"
-
 struct members {
     LIMITS_MEMBERS;
 };

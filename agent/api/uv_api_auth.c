@@ -30,7 +30,6 @@
 #include "agent/cluster/uv_fitness.h"
 #include "agent/node/problems/uv_list.h"
 #include "common/digest.h"
-#include "common/log.h"
 #include "common/sys/sys.h"
 
 /* -- refusals -- */

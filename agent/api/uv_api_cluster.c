@@ -14,7 +14,6 @@
 #include "agent/api/uv_api_login.h"
 #include "agent/cluster/uv_ask.h"
 #include "common/mem.h"
-#include "common/protocol.h"
 
 /* How long to wait for the members' responses: ASK_MS for a plain read, and SCAN_MS for a change,
  * or for a search or count, for which a member may scan all its runs. */

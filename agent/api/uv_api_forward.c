@@ -1,7 +1,6 @@
 /* The runner's side of uv_api_forward.h. Bodies stream both ways with back-pressure. */
 #include "agent/api/uv_api_forward.h"
 
-#include <errno.h>
 #include <limits.h>
 
 #include "common/loop/http_client.h"

@@ -5,7 +5,6 @@
  * program, and not from a URL that somebody has tricked the program into fetching. No other socket
  * and no node's port accepts the token, so it expires with the sandbox.
  */
-#include <errno.h>
 #include <stdio.h>
 
 #include "agent/api/api_internal.h"

@@ -3,7 +3,6 @@
 #include <string.h>
 
 #include "agent/api/api_internal.h"
-#include "agent/base/uv_bodies.h"
 #include "agent/base/uv_receiver.h"
 #include "common/mem.h"
 

@@ -1,5 +1,4 @@
 /* Helpers with which handlers restrict a tenant's requests. api_tenant.h has the rules. */
-#include <errno.h>
 #include <stdio.h>
 
 #include "agent/api/api_internal.h"

@@ -4,15 +4,12 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include "agent/base/files.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/ids.h"
-#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_body.h"

@@ -4,7 +4,6 @@
 
 #include "agent/cli/cli_internal.h"
 #include "common/docker.h"
-#include "common/insist.h"
 
 /* The parser's state. */
 struct walk {

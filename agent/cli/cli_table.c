@@ -1,5 +1,4 @@
 /* Renders tables: collects cells and prints them in aligned columns. */
-#include <errno.h>
 #include <math.h>
 
 #include "agent/cli/cli_internal.h"

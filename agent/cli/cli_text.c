@@ -1,6 +1,5 @@
 /* Formats text for users: escaping for terminals, ages, sizes, word wrapping. */
 #include <stdio.h>
-#include <string.h>
 
 #include "agent/cli/cli_internal.h"
 

@@ -1,7 +1,6 @@
 /* Chooses the node that a command talks to, its token, and the trusted certificate authorities. */
 #include <errno.h>
 #include <fcntl.h>
-#include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -16,7 +15,6 @@
 #include "common/sys/sys_outbound.h"
 #include "common/sys/sys_root_login.h"
 #include "common/sys/sys_settings.h"
-#include "common/text.h"
 
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e)
 {

@@ -16,7 +16,6 @@
 #include "agent/cli/cli.h"
 #include "agent/cli/sys_cli.h"
 #include "common/digest.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 #define FILE_NAME "/dev.env"

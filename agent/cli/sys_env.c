@@ -13,12 +13,10 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
-#include <string.h>
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/text.h"
 

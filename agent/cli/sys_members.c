@@ -3,7 +3,6 @@
  * its first response, and a saved login keeps them in its file `members`.
  */
 #include <fcntl.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"

@@ -8,7 +8,6 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/conf.h"
-#include "common/digest.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_settings.h"

@@ -9,7 +9,6 @@
 #include "agent/daemon/daemon.h"
 #include "agent/sandbox/launcher/sys_launcher.h"
 #include "common/log.h"
-#include "common/sys/sys.h"
 #include "common/sys/sys_user.h"
 
 struct change {

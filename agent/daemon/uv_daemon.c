@@ -23,7 +23,6 @@
 #include "agent/sandbox/sandbox.h"
 #include "common/digest.h"
 #include "common/insist.h"
-#include "common/limits.h"
 #include "common/log.h"
 #include "common/loop/loop.h"
 #include "common/protocol.h"

@@ -5,7 +5,6 @@
 #include "agent/gossip/gossip_internal_keys.h"
 #include "agent/gossip/gossip_wire.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/msgpack.h"
 
 enum { STREAM_HEAD = 5, PACK_FROM = 200 };

@@ -2,7 +2,6 @@
 #include <errno.h>
 
 #include "agent/gossip/gossip_wire.h"
-#include "common/insist.h"
 #include "common/mem.h"
 
 enum {

@@ -8,7 +8,6 @@
  * ping several times, because the network may lose packets.
  */
 #include "agent/gossip/gossip_internal.h"
-#include "common/insist.h"
 
 enum {
     CONFIRM_PING_MS = 150,

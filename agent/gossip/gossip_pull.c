@@ -1,11 +1,9 @@
 /* Pulls: exchanges of whole views over a stream. A node pulls to join, after a join until the view
  * is stable, when another node's view hash differs, and periodically. It also pulls from lost
  * members, so that a partitioned cluster merges again. */
-#include <errno.h>
 
 #include "agent/gossip/gossip_internal.h"
 #include "common/backoff.h"
-#include "common/insist.h"
 #include "common/mem.h"
 
 enum {

@@ -12,7 +12,6 @@
  * At the same incarnation, dead overrides suspect, and suspect overrides alive. This node refutes a
  * suspect or dead message about itself by broadcasting a higher incarnation.
  */
-#include <errno.h>
 
 #include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"

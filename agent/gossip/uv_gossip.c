@@ -8,7 +8,6 @@
 
 #include "agent/gossip/sys_gossip.h"
 #include "agent/gossip/uv_gossip_internal.h"
-#include "common/digest.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 

@@ -1,6 +1,5 @@
 /* Joins the cluster: resolves and contacts each entry of gossip.join repeatedly, until a live
  * member is at that address. */
-#include <errno.h>
 #include <fcntl.h>
 
 #include "agent/gossip/sys_gossip.h"

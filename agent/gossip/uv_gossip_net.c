@@ -1,5 +1,4 @@
 /* The UDP socket and the listening TCP socket. */
-#include <errno.h>
 #include <unistd.h>
 
 #include "agent/gossip/sys_gossip.h"

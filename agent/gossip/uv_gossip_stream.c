@@ -7,7 +7,6 @@
  * A stream frees itself when its handles are closed. The core gets one result event for each
  * outgoing stream.
  */
-#include <errno.h>
 
 #include "agent/gossip/sys_gossip.h"
 #include "agent/gossip/uv_gossip_internal.h"

@@ -3,7 +3,6 @@
  */
 #include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
 
 #include "agent/hardware/hardware_internal.h"
 #include "common/insist.h"

@@ -1,10 +1,8 @@
 /* parse_cgroup - parses which cgroup controllers exist and where they are mounted, the limits on
  * this process, and resctrl's info tree. Pure. */
-#include <errno.h>
 #include <string.h>
 
 #include "agent/hardware/hardware_internal.h"
-#include "common/insist.h"
 
 enum { TEXT_MAX = 262144 }; /* enough for the mountinfo of thousands of mounts */
 

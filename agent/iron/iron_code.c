@@ -1,7 +1,6 @@
 /* Converts an uploaded IronWorker code package to a job document, and a job document back to
  * IronWorker's JSON object for a code package. */
 #include <errno.h>
-#include <stdio.h>
 
 #include "agent/iron/iron.h"
 #include "agent/jobs/job_retry.h"

@@ -1,7 +1,6 @@
 /* The image of an IronWorker code package that was uploaded as a zip: chooses its base image and
  * its command. */
 #include <errno.h>
-#include <stdio.h>
 
 #include "agent/iron/iron.h"
 #include "agent/iron/iron_zip.h"

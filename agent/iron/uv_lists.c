@@ -1,6 +1,5 @@
 /* Operations on many tasks: list, count and cancel all. All three use GET /v1/runs. */
 #include <errno.h>
-#include <stdio.h>
 
 #include "agent/iron/uv_iron_internal.h"
 #include "common/form.h"

@@ -10,7 +10,6 @@
 #include <stdio.h>
 
 #include "agent/cluster/rows.h"
-#include "agent/cluster/uv_roster.h"
 #include "agent/iron/uv_iron_internal.h"
 #include "agent/triggers/uv_planner.h"
 #include "common/mem.h"

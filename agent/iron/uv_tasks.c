@@ -1,5 +1,4 @@
 /* The operations on one task: get, logs, cancel and progress. */
-#include <errno.h>
 #include <stdio.h>
 
 #include "agent/iron/uv_iron_internal.h"

@@ -1,6 +1,5 @@
 /* Recounts a member's tickets, and a coordinator's permits and counters (common/recount.h). */
 #include "agent/lease/lease_ticket.h"
-#include "common/insist.h"
 #include "common/recount.h"
 
 /* ---- the member ---- */

@@ -2,9 +2,6 @@
  */
 #include "agent/node/uv_node.h"
 
-#include <errno.h>
-
-#include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_keyring.h"
 #include "agent/node/problems/uv_notify.h"
 #include "agent/node/uv_node_internal.h"
@@ -14,7 +11,6 @@
 #include "agent/triggers/uv_pipelines.h"
 #include "common/insist.h"
 #include "common/mem.h"
-#include "common/sys/sys.h"
 
 enum { TICK_MS = 250 };
 

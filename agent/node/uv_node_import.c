@@ -6,7 +6,6 @@
  * Usually a first pass finds none. Otherwise a second pass writes them, but only after this node's
  * table has caught up with the cluster, so that no deleted or replaced document comes back.
  */
-#include <errno.h>
 
 #include "agent/node/uv_node_internal.h"
 

@@ -1,6 +1,5 @@
 /* Finds what a job lacks now (secrets, other jobs, nodes, its image), and schedules that
  * are probably mistakes. The user who applies the job is warned before a run fails. */
-#include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -9,7 +8,6 @@
 #include "agent/triggers/options.h"
 #include "agent/triggers/uv_draft.h"
 #include "common/mem.h"
-#include "common/sys/sys.h"
 
 /* The most jobs that a preview request may list as applied or deleted by the same deploy. */
 enum { OTHERS_MAX = 10000 };

@@ -1,5 +1,4 @@
 /* This node's reports about itself: the API's Node and Status objects, and the metrics. */
-#include <errno.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,7 +10,6 @@
 #include "agent/otlp/uv_otlp.h"
 #include "agent/routing/savings.h"
 #include "agent/runs/pools/uv_pools.h"
-#include "common/insist.h"
 #include "common/loop/tls.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"

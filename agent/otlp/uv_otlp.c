@@ -3,7 +3,6 @@
 
 #include "agent/otlp/sys_otlp.h"
 #include "agent/otlp/uv_otlp_internal.h"
-#include "agent/triggers/uv_callbacks.h"
 #include "common/loop/http_client.h"
 #include "common/loop/tls.h"
 #include "common/mem.h"

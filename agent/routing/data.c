@@ -3,8 +3,6 @@
 
 #include <stdio.h>
 
-#include "common/insist.h"
-
 enum {
     CACHE_GUESS_US = 1000000, /* assumed saving of a cache until a run has measured it */
     /* The penalty for placing a run that needs no devices on a node that has some, where it may

@@ -1,5 +1,4 @@
 /* Writes a placement decision as JSON, with the verdict on each candidate. */
-#include <errno.h>
 
 #include "agent/routing/data.h"
 #include "agent/routing/disk_time.h"

@@ -6,7 +6,6 @@
 #include <string.h>
 
 #include "common/cur.h"
-#include "common/insist.h"
 
 #define MIN(a, b) ((a) < (b) ? (a) : (b))
 #define MAX(a, b) ((a) > (b) ? (a) : (b))

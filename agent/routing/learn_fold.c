@@ -3,7 +3,6 @@
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
-#include "common/insist.h"
 #include "common/mem.h"
 
 static struct str format_fold_key(const struct route_row *r, char key[ROUTE_KEY_MAX])

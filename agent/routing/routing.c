@@ -8,7 +8,6 @@
 #include "agent/routing/score.h"
 #include "agent/routing/surplus.h"
 #include "agent/routing/warm.h"
-#include "common/insist.h"
 
 /* Within this share of the best score the local node is preferred: forwarding is not free. */
 enum { LOCAL_SLACK_PERCENT = 2 };

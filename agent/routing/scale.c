@@ -4,7 +4,6 @@
 #include <math.h>
 #include <stdckdint.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include "common/insist.h"
 #include "common/mem.h"

@@ -16,7 +16,6 @@
 #include "agent/base/files.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/insist.h"
-#include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 

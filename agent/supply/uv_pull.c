@@ -2,14 +2,12 @@
  * Images that are not here: which members have them, and fetching them by digest.
  */
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/insist.h"
 #include "common/log.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 typedef bool has_image_fn(const struct node *n, const char *member, const char *repository,

@@ -3,7 +3,6 @@
  * image that could not be fetched is tried again after a pause that doubles.
  */
 #include <errno.h>
-#include <string.h>
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/supply/uv_supply_internal.h"

@@ -13,7 +13,6 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 /* Initializes a buffer for NUL-terminated row keys. Keys are collected first and their rows changed

@@ -6,8 +6,6 @@
 #include "agent/base/problem.h"
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
-#include "common/mem.h"
-#include "common/version.h"
 
 static struct image_puller_options options(struct node *n)
 {

@@ -1,11 +1,8 @@
 /* The SQLite schema and statements of table.db. */
 #include "agent/table/sys_table_db.h"
 
-#include <errno.h>
 #include <sqlite3.h>
-#include <stdio.h>
 
-#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys_sqlite.h"
 

@@ -3,7 +3,6 @@
 
 #include "agent/table/table_internal.h"
 #include "common/code_probe.h"
-#include "common/mem.h"
 
 /*
  * Restarts, restored disks, wrong clocks, long absences, and expiry.

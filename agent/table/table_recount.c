@@ -2,7 +2,6 @@
 #include <string.h>
 
 #include "agent/table/table_internal.h"
-#include "common/insist.h"
 #include "common/recount.h"
 
 /* Sums over all streams. */

@@ -1,5 +1,3 @@
-#include <errno.h>
-
 #include "agent/table/table_internal.h"
 #include "common/mem.h"
 

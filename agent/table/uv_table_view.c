@@ -5,7 +5,6 @@
 
 #include "agent/table/uv_table_internal.h"
 #include "common/base64.h"
-#include "common/ids.h"
 #include "common/insist.h"
 #include "common/json.h"
 #include "common/mem.h"

@@ -3,7 +3,6 @@
 #include <dirent.h>
 #include <fcntl.h>
 #include <stdio.h>
-#include <string.h>
 
 #include "agent/telemetry/sys_disks.h"
 #include "common/insist.h"

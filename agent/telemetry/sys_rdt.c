@@ -8,7 +8,6 @@
 #include <unistd.h>
 
 #include "agent/telemetry/sys_rdt.h"
-#include "common/insist.h"
 #include "common/sys/sys_fd.h"
 
 ssize_t telemetry_rdt_pread(int fd, char *dst, size_t cap)

@@ -4,7 +4,6 @@
  */
 #include <errno.h>
 #include <stdio.h>
-#include <string.h>
 
 #include "common/loop/http_client_internal.h"
 #include "common/mem.h"

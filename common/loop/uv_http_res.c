@@ -1,7 +1,6 @@
 /* Responses: heads, whole bodies, streams, files. */
 #include <errno.h>
 #include <stdio.h>
-#include <string.h>
 
 #include "common/json.h"
 #include "common/loop/http_server_internal.h"

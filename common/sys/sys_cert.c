@@ -13,7 +13,6 @@
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 
-#include "common/insist.h"
 #include "common/sys/sys_random.h"
 
 enum { CLOCK_SLACK_S = 3600, DAY_S = 24 * 3600, SERIAL_BYTES = 20 };

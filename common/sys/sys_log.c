@@ -1,6 +1,5 @@
 #include "common/sys/sys_log.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>

@@ -8,7 +8,6 @@
 #include <unistd.h>
 
 #include "common/digest.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 #define PATH_FORMAT "%s/root-login"

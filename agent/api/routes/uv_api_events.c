@@ -12,8 +12,6 @@
 #include <stdio.h>
 
 #include "agent/api/api_internal.h"
-#include "agent/triggers/cloudevent.h"
-#include "common/ids.h"
 
 enum { TYPE_MAX = 128, LAST_ID_MAX = 128, MESSAGE_MAX = 128 * 1024 };
 

@@ -20,8 +20,6 @@
 #include "agent/api/api_invoke.h"
 #include "common/base64.h"
 #include "common/digest.h"
-#include "common/mem.h"
-#include "common/sys/sys.h"
 
 enum {
     TAIL_BYTES = 4096,

@@ -5,7 +5,6 @@
 #include "agent/cluster/uv_keyring.h"
 #include "agent/cluster/uv_roster.h"
 #include "common/map.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum { JOIN_BURST = 20, JOIN_EVERY_MS = 1000, BODY_MAX = 1024 };

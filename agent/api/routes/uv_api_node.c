@@ -5,7 +5,6 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/ui/ui.h"
-#include "common/version.h"
 
 /* -- embedded files -- */
 

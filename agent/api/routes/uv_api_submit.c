@@ -7,7 +7,6 @@
  *                                                          └─ Prefer: wait ─> watch ─> 200 or 202
  */
 #include <errno.h>
-#include <stdio.h>
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"

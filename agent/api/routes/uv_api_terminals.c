@@ -13,7 +13,6 @@
 
 #include "agent/api/api_internal.h"
 #include "common/mem.h"
-#include "common/sys/sys_fd.h"
 
 enum {
     UNREAD_MS = 30 * 1000, /* how long a terminal waits for a reader, even after the job's end */

@@ -9,13 +9,11 @@
  * to create tokens for the protected ones.
  */
 #include <errno.h>
-#include <string.h>
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_token.h"
 #include "agent/api/uv_api_login.h"
 #include "common/digest.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 /* -- the set of valid tokens -- */

@@ -19,7 +19,6 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_keyring.h"
-#include "common/sys/sys_settings.h"
 #include "common/sys/sys_sqlite.h"
 #include "common/version.h"
 

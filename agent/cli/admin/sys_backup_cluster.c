@@ -1,6 +1,5 @@
 /* `agent backup --cluster`: the cluster's records and its images, through the API of one node. */
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "agent/cli/admin/sys_backup.h"

@@ -1,6 +1,5 @@
 /* agent leave: takes a node out of the cluster, and waits until nothing depends on it. */
 #include <stdio.h>
-#include <string.h>
 
 #include "agent/cli/sys_cli.h"
 #include "agent/jobs/run.h"

@@ -12,7 +12,6 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/seal.h"
-#include "common/sys/sys.h"
 #include "common/sys/sys_keyring.h"
 
 struct restoring {

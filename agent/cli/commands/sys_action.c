@@ -1,5 +1,4 @@
 /* The commands cancel, retry, pause, resume and drain; and config, which works locally. */
-#include <stdio.h>
 #include <string.h>
 
 #include "agent/cli/sys_cli.h"

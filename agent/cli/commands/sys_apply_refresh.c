@@ -1,6 +1,5 @@
 /* `agent apply` waits until the node has pulled the images whose tags have moved upstream. */
 #include <errno.h>
-#include <stdio.h>
 #include <unistd.h>
 
 #include "agent/cli/commands/sys_apply.h"

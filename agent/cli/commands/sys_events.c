@@ -5,7 +5,6 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum { LINE_MAX_BYTES = 256 * 1024, ID_MAX = 128, TRIES_MAX = 20, PAUSE_MS = 500 };

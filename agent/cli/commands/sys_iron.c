@@ -1,5 +1,4 @@
 /* `agent iron env`: prints the settings that point IronWorker's clients at a node. */
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 

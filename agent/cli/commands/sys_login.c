@@ -9,7 +9,6 @@
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/text.h"
 

@@ -1,5 +1,4 @@
 /* The commands that show what was measured and learned from runs: profile, advise, explain, top. */
-#include <errno.h>
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"

@@ -7,7 +7,6 @@
 #include "agent/cli/sys_cli.h"
 #include "common/form.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/text.h"
 
 enum { BODY_MAX = 64 * 1024 * 1024 };

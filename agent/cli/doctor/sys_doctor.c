@@ -1,5 +1,4 @@
 /* `agent doctor`: examines this machine as `agent serve` would find it. */
-#include <errno.h>
 #include <string.h>
 #include <unistd.h>
 

@@ -15,10 +15,8 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "agent/cli/admin/sys_enrol.h"
 #include "agent/cli/doctor/sys_doctor.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/num.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_user.h"

@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "agent/cli/doctor/sys_doctor.h"
-#include "common/digest.h"
 #include "common/loop/tls.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_cert.h"

@@ -12,7 +12,6 @@
 #include "agent/cli/admin/sys_backup.h"
 #include "agent/cli/push/cli_ignore.h"
 #include "common/insist.h"
-#include "common/mem.h"
 #include "common/seal.h"
 #include "common/sys/sys.h"
 #include "common/token.h"

@@ -3,7 +3,6 @@
 
 #include "agent/cli/cli_internal.h"
 #include "agent/jobs/job_fields.h"
-#include "common/ids.h"
 #include "common/insist.h"
 
 enum { NAME_WIDTH = 16, LIST_WIDTH = 92 };

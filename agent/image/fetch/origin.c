@@ -10,7 +10,6 @@
 #include "common/form.h"
 #include "common/insist.h"
 #include "common/json.h"
-#include "common/mem.h"
 
 /* ---- URLs ---- */
 

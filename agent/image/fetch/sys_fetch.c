@@ -1,6 +1,5 @@
 /* The store operations of a fetch. They block, and run on pool threads. */
 #include <errno.h>
-#include <string.h>
 
 #include "agent/image/fetch/fetch_internal.h"
 #include "common/sys/sys.h"

@@ -7,7 +7,6 @@
  * registry named.
  */
 #include <errno.h>
-#include <string.h>
 
 #include "agent/image/fetch/fetch_internal.h"
 #include "common/mem.h"

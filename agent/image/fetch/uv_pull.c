@@ -17,7 +17,6 @@
 #include "common/loop/tls.h"
 #include "common/mem.h"
 #include "common/rendezvous.h"
-#include "common/sys/sys.h"
 
 enum { PULLS_MAX = 256, WAITERS_MAX = 65536 };
 enum { LIMITS_MAX = 32, PAUSE_FIRST_MS = 5000, PAUSE_MAX_MS = 5 * 60 * 1000, LISTED_MS = 60000 };

@@ -2,7 +2,6 @@
  * counts as absent. Labels and similar metadata are not read. */
 #include <errno.h>
 #include <signal.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "agent/image/formats/path.h"

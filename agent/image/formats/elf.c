@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "common/cur.h"
-#include "common/mem.h"
 
 enum {
     HEADERS_MAX = 256, /* the most program headers that are read */

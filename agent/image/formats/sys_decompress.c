@@ -6,7 +6,6 @@
 #include <zstd.h>
 
 #include "agent/image/unpack.h"
-#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 

@@ -14,7 +14,6 @@
 #include "agent/image/registry/registry_internal.h"
 #include "agent/image/store/uv_blob_file.h"
 #include "common/form.h"
-#include "common/insist.h"
 #include "common/json.h"
 #include "common/mem.h"
 #include "common/rendezvous.h"

@@ -10,7 +10,6 @@
  * FINISHING for the disk. The session's scope ends after FINISHING, an error, a DELETE or expiry.
  */
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "agent/image/registry/registry_internal.h"

@@ -1,8 +1,6 @@
 /* Access to images.db. There is one connection under one lock, and each statement is prepared once.
  */
 #include <errno.h>
-#include <stdio.h>
-#include <string.h>
 
 #include "agent/image/store/store_internal.h"
 #include "common/insist.h"

@@ -1,6 +1,5 @@
 /* Listings of the store's images, tags and layers, and its totals. */
 #include <errno.h>
-#include <string.h>
 
 #include "agent/image/store/store_internal.h"
 #include "common/mem.h"

@@ -1,12 +1,9 @@
 /* Stores, finds, deletes and lists manifests. Each manifest is a blob, plus database rows for its
  * type, its repositories and its references. */
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "agent/image/store/store_internal.h"
-#include "common/insist.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 /* ---- finding ---- */

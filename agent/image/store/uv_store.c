@@ -1,10 +1,8 @@
 /* The store's asynchronous API. Each call runs as one thread pool job and calls back from the loop.
  */
 #include <errno.h>
-#include <string.h>
 
 #include "agent/image/store/store_internal.h"
-#include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
 

@@ -10,7 +10,6 @@
 #include "agent/node/problems/uv_notify.h"
 
 #include "agent/cluster/uv_ask.h"
-#include "agent/node/node.h"
 #include "agent/node/problems/uv_list.h"
 #include "agent/node/problems/uv_notices.h"
 #include "agent/node/uv_node_internal.h"
