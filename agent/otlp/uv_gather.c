@@ -238,8 +238,8 @@ static void retried_next(struct otlp *o)
 {
     while (!list_empty(&o->retried)) {
         const struct ulid id = LIST_ITEM(o->retried.next, struct retried, link)->run.id;
-        if (!o->node->closing &&
-            job_store_attempts(o->node->store, NULL, id, on_attempts, o) == 0) {
+        if (!o->node->closing) {
+            (void)job_store_attempts(o->node->store, NULL, id, on_attempts, o);
             return;
         }
         AUTO_MEM struct retried *r = retried_take(o);

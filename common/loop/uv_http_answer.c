@@ -32,12 +32,11 @@ static void on_head(struct http_link *l)
 {
     struct http_call *call = l->call;
     const struct http1_head *head = http1_head(l->parser);
-    char name[300];
     if (head->status < 200) {
         l->interim = true;
         if (head->status == 101 || ++l->interims > HTTP_LINK_INTERIM_MAX) {
             answer_over(l, -EPROTO, "%s answered with the unexpected status %d",
-                        http_link_name(l->place, name, sizeof(name)), head->status);
+                        HTTP_LINK_TEXT(l->place), head->status);
         }
         return;
     }
@@ -45,14 +44,14 @@ static void on_head(struct http_link *l)
     if (head->status == 407 && l->place->proxy != NULL && call->tls == NULL) {
         answer_over(l, -ECONNREFUSED,
                     "connect to %s: the proxy answers 407 (check the account in the proxy URL)",
-                    http_link_name(l->place, name, sizeof(name)));
+                    HTTP_LINK_TEXT(l->place));
         return;
     }
     call->status = head->status;
     call->keep = head->keep_alive;
     if (head->has_length && head->length > call->body_max && !call->is_head) {
         answer_over(l, -EFBIG, "the answer of %s has %llu bytes, more than the %llu allowed",
-                    http_link_name(l->place, name, sizeof(name)), (unsigned long long)head->length,
+                    HTTP_LINK_TEXT(l->place), (unsigned long long)head->length,
                     (unsigned long long)call->body_max);
         return;
     }
@@ -64,17 +63,14 @@ static void on_head(struct http_link *l)
 static void on_body(struct http_link *l, struct str data)
 {
     struct http_call *call = l->call;
-    char name[300];
     if (l->interim) {
-        answer_over(l, -EPROTO, "%s sent an interim answer with a body",
-                    http_link_name(l->place, name, sizeof(name)));
+        answer_over(l, -EPROTO, "%s sent an interim answer with a body", HTTP_LINK_TEXT(l->place));
         return;
     }
     call->body_seen += data.n;
     if (call->body_seen > call->body_max) {
         answer_over(l, -EFBIG, "the answer of %s is longer than the %llu bytes allowed",
-                    http_link_name(l->place, name, sizeof(name)),
-                    (unsigned long long)call->body_max);
+                    HTTP_LINK_TEXT(l->place), (unsigned long long)call->body_max);
     } else if (call->ev.on_data != NULL) {
         call->ev.on_data(call->ev.arg, call, data);
     }
@@ -139,7 +135,6 @@ static bool link_step(struct http_link *l, const char *p, size_t n, size_t *ret_
     struct http_call *call = l->call;
     struct str body;
     struct err e = { .code = 0 };
-    char name[300];
     if (l->state == HTTP_LINK_OPEN && call != NULL && call->drain_due) {
         call->drain_due = false;
         if (call->ev.on_drain != NULL) {
@@ -148,8 +143,8 @@ static bool link_step(struct http_link *l, const char *p, size_t n, size_t *ret_
         return true;
     }
     if (call != NULL && write_failed(l)) {
-        http_link_lost(l, l->write_rc, "send to %s: %s",
-                       http_link_name(l->place, name, sizeof(name)), uv_strerror(l->write_rc));
+        http_link_lost(l, l->write_rc, "send to %s: %s", HTTP_LINK_TEXT(l->place),
+                       uv_strerror(l->write_rc));
         return false;
     }
     if (call == NULL && n > 0) {
@@ -165,8 +160,8 @@ static bool link_step(struct http_link *l, const char *p, size_t n, size_t *ret_
     call->answered = call->answered || n > 0;
     int rc = http1_feed(l->parser, p, n, ret_used, &body, &e);
     if (rc < 0) {
-        answer_over(l, -EPROTO, "the answer of %s is not HTTP: %s",
-                    http_link_name(l->place, name, sizeof(name)), err_text(&e));
+        answer_over(l, -EPROTO, "the answer of %s is not HTTP: %s", HTTP_LINK_TEXT(l->place),
+                    err_text(&e));
     } else if (rc == HTTP1_HEAD) {
         on_head(l);
     } else if (rc == HTTP1_BODY) {

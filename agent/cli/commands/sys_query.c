@@ -524,13 +524,9 @@ int cli_cmd_images(struct cli_ctx *ctx)
 static int search_runs(const struct json *root, struct str word, char *dst, size_t cap,
                        struct err *e)
 {
-    const struct json *runs = json_get(root, "runs");
     AUTO_BUF struct buf several = BUF_INIT(512);
     size_t found = 0;
-    if (runs == NULL || runs->type != JSON_ARRAY) {
-        return -ENOENT;
-    }
-    JSON_EACH (run, runs) {
+    JSON_EACH (run, json_list(root, "runs")) {
         struct str id = json_slice(run, "id");
         struct ulid known;
         if (ulid_parse(id, &known) != 0 || !cli_run_matches(id, word)) {
@@ -553,13 +549,12 @@ static int search_runs(const struct json *root, struct str word, char *dst, size
 /* Finds the newest run in the list whose image is `word`, parsed as 'agent submit' would. */
 static int search_image(const struct json *root, struct str word, char *dst, size_t cap)
 {
-    const struct json *runs = json_get(root, "runs");
     struct image_ref wanted;
     struct image_ref has;
-    if (runs == NULL || runs->type != JSON_ARRAY || image_ref_parse(word, &wanted, NULL) != 0) {
+    if (image_ref_parse(word, &wanted, NULL) != 0) {
         return -ENOENT;
     }
-    JSON_EACH (run, runs) {
+    JSON_EACH (run, json_list(root, "runs")) {
         if (image_ref_parse(json_slice(run, "image"), &has, NULL) == 0 &&
             strcmp(has.repository, wanted.repository) == 0 && strcmp(has.tag, wanted.tag) == 0 &&
             digest_eq(&has.digest, &wanted.digest)) {
