@@ -4,7 +4,6 @@
 #include <limits.h>
 #include <yaml.h>
 
-#include "common/insist.h"
 #include "common/json_yaml.h"
 
 enum { NUMBER_MAX = 1024 };
@@ -18,13 +17,8 @@ static int append(void *out, unsigned char *data, size_t n)
  * begin with a digit, a sign or a point. */
 static bool reads_as_text(struct str s)
 {
-    static const char *const others[] = { "y",   "n",    "yes",   "no",  "on",
-                                          "off", "true", "false", "null" };
-
-    for (size_t i = 0; i < ARRAY_LEN(others); i++) {
-        if (str_ieqs(s, others[i])) {
-            return false;
-        }
+    if (str_iamong(s, "y n yes no on off true false null")) {
+        return false;
     }
     unsigned first = s.n != 0 ? (unsigned char)s.p[0] : 0;
     return first >= 0x80 || first == '/' || first == '_' || (first | 0x20) - 'a' < 26;

@@ -90,7 +90,6 @@ static int take_tenant(const struct json *v, struct token *t, struct err *e)
 int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *ret_hashed,
                     struct err *e)
 {
-    static const char *const texts[] = { "name", "prefix", "expires", "sha256" };
     const struct json_limits limits = { .depth_max = 4, .nodes_max = 64 };
     AUTO_JSON struct json_doc *doc = NULL;
     struct token t = { .scopes = 0 };
@@ -106,11 +105,7 @@ int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *re
         if (str_eqs(v->key, "tenant")) {
             continue;
         }
-        bool known = str_eqs(v->key, "scopes");
-        for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]) && !known; i++) {
-            known = str_eqs(v->key, texts[i]);
-        }
-        if (!known) {
+        if (!str_among(v->key, "name scopes prefix expires sha256")) {
             return err_say(
                 e, -EINVAL,
                 "unknown field; the fields are name, scopes, prefix, tenant, expires and sha256");

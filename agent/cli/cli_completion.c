@@ -5,20 +5,6 @@
 #include "agent/cli/cli_internal.h"
 #include "common/insist.h"
 
-/* Appends text in single quotes for a shell; a quote inside it becomes '\''. */
-static void quoted(struct buf *out, const char *text)
-{
-    (void)buf_addc(out, '\'');
-    for (const char *p = text; *p != '\0'; p++) {
-        if (*p == '\'') {
-            (void)buf_adds(out, "'\\''");
-        } else {
-            (void)buf_addc(out, *p);
-        }
-    }
-    (void)buf_addc(out, '\'');
-}
-
 static void command_names(struct buf *out)
 {
     for (size_t i = 0; i < CLI_COMMANDS; i++) {
@@ -286,7 +272,7 @@ static void fish(struct buf *out)
     for (size_t i = 0; i < CLI_COMMANDS; i++) {
         (void)buf_addf(out, "complete -c agent -n __fish_use_subcommand -a %s -d ",
                        cli_commands[i].name);
-        quoted(out, cli_commands[i].summary);
+        cli_text_quoted(out, str_of(cli_commands[i].summary));
         (void)buf_addc(out, '\n');
     }
     for (size_t i = 0; i < CLI_COMMANDS; i++) {
@@ -302,10 +288,10 @@ static void fish(struct buf *out)
             (void)buf_adds(out, o->value == NULL ? "" : is_file(o) ? " -r -F" : " -x");
             if (value_words(&known, o, "(", ")")) {
                 (void)buf_adds(out, " -a ");
-                quoted(out, buf_cstr(&known));
+                cli_text_quoted(out, str_of(buf_cstr(&known)));
             }
             (void)buf_adds(out, " -d ");
-            quoted(out, o->help);
+            cli_text_quoted(out, str_of(o->help));
             (void)buf_addc(out, '\n');
         }
         (void)buf_addf(out, "complete -c agent -n '__fish_seen_subcommand_from %s' ", c->name);
@@ -316,7 +302,7 @@ static void fish(struct buf *out)
         AUTO_BUF struct buf words = BUF_INIT(4096);
         word_source(&words, c, "(", ")");
         (void)buf_adds(out, "-a ");
-        quoted(out, buf_cstr(&words));
+        cli_text_quoted(out, str_of(buf_cstr(&words)));
         (void)buf_addc(out, '\n');
     }
 }

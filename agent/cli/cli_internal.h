@@ -260,6 +260,7 @@ void cli_text_json(struct buf *out, size_t from);
 bool cli_text_is_safe_document(struct str s);
 /* Appends one word, quoted for a shell if necessary. */
 void cli_text_shell(struct buf *out, struct str word);
+void cli_text_quoted(struct buf *out, struct str word); /* always in single quotes */
 /* Returns the columns that s takes on a terminal, counted as code points. s must already be escaped
  * by cli_text_safe(). */
 size_t cli_text_width(struct str s);

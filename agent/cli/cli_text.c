@@ -130,12 +130,8 @@ void cli_text_json(struct buf *out, size_t from)
     }
 }
 
-void cli_text_shell(struct buf *out, struct str word)
+void cli_text_quoted(struct buf *out, struct str word)
 {
-    if (word.n != 0 && str_is_alnum_or(word, "%+,-./:=@_")) {
-        (void)buf_addstr(out, word);
-        return;
-    }
     (void)buf_addc(out, '\'');
     for (size_t i = 0; i < word.n; i++) {
         if (word.p[i] == '\'') {
@@ -145,6 +141,15 @@ void cli_text_shell(struct buf *out, struct str word)
         }
     }
     (void)buf_addc(out, '\'');
+}
+
+void cli_text_shell(struct buf *out, struct str word)
+{
+    if (word.n != 0 && str_is_alnum_or(word, "%+,-./:=@_")) {
+        (void)buf_addstr(out, word);
+    } else {
+        cli_text_quoted(out, word);
+    }
 }
 
 size_t cli_text_width(struct str s)

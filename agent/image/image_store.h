@@ -191,7 +191,7 @@ struct image_store_stats {
     uint64_t tag_changes_total; /* grows when tags are pushed or removed */
     uint64_t changes_total;     /* grows when manifests may have been added or removed */
     uint64_t limit_bytes;
-    uint64_t uploads_bytes_total, downloads_bytes_total, pruned_bytes_total;
+    uint64_t uploads_bytes_total, downloads_bytes_total;
     /* How often a blob has arrived that the disk might not hold once it is unpacked, and the room
      * that the latest such blob needs. */
     uint64_t shortages_total, shortage_bytes;

@@ -277,7 +277,7 @@ int table_drop_row(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned t
                    struct str owner, struct str key, struct table_effects *fx);
 /* Publishes at once the values that their type's interval_ms still holds back. Call it before a
  * clean shutdown. */
-int table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_effects *fx);
+void table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_effects *fx);
 
 /* --- loading --- */
 

@@ -447,7 +447,7 @@ void table_staged_free(struct table *t)
     map_release(&t->staged);
 }
 
-int table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_effects *fx)
+void table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_effects *fx)
 {
     struct table_staged *g;
 
@@ -461,7 +461,6 @@ int table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_
         }
     }
     table_end(t, fx);
-    return 0;
 }
 
 /* --- public write functions --- */

@@ -123,7 +123,6 @@ static void batch_failed(struct table_shell *s, uint64_t seq, int status)
         LIST_EACH_SAFE (i, &s->kept) {
             list_remove(i);
             mem_free(LIST_ITEM(i, struct table_kept, link));
-            s->records_lost++;
         }
         answer_up_to(s, UINT64_MAX, status);
         return;
@@ -563,7 +562,7 @@ int table_confirm_all(struct table_shell *s, table_done_fn *done, void *arg)
 
     REQUIRE(!s->telling);
     if (!s->closing) {
-        (void)table_flush(s->core, loop_now_ms(s->loop), wall_ms(), &fx);
+        table_flush(s->core, loop_now_ms(s->loop), wall_ms(), &fx);
         carry_out(s, &fx);
     }
     return await_round(s, true, done, arg);
@@ -801,7 +800,7 @@ void table_close(struct table_shell *s, void (*on_closed)(void *arg), void *arg)
     struct table_effects fx;
 
     REQUIRE(!s->closing && !s->telling);
-    (void)table_flush(s->core, loop_now_ms(s->loop), wall_ms(), &fx);
+    table_flush(s->core, loop_now_ms(s->loop), wall_ms(), &fx);
     carry_out(s, &fx);
     s->on_closed = on_closed;
     s->closed_arg = arg;

@@ -103,7 +103,7 @@ struct table_shell {
     bool life_due;
     int64_t created_ms; /* creation time of a new database, until a batch has stored it; else 0 */
     struct log_limit fail_limit, late_limit;
-    uint64_t commits, commit_failures, records_lost;
+    uint64_t commits, commit_failures;
     void (*on_closed)(void *arg);
     void *closed_arg;
 };

@@ -168,8 +168,7 @@ static uint32_t v2_memory_stat(struct str text, struct telemetry_reading *r)
         KEY("inactive_file", mem_inactive, MEMORY_STAT),
     };
     /* Before Linux 5.18 there is no "kernel" line, so add up its components. */
-    static const char *const parts[] = { "kernel_stack", "pagetables", "percpu",
-                                         "sock",         "vmalloc",    "slab" };
+    static const char parts[] = "kernel_stack pagetables percpu sock vmalloc slab";
     uint64_t sum = 0;
     uint32_t seen = 0;
     struct str rest = text;
@@ -181,11 +180,9 @@ static uint32_t v2_memory_stat(struct str text, struct telemetry_reading *r)
         while (str_split(&rest, '\n', &line)) {
             ptrdiff_t space = str_find(line, ' ');
             uint64_t v = 0;
-            for (size_t i = 0; space > 0 && i < ARRAY_LEN(parts); i++) {
-                if (str_eqs(str_slice(line, 0, (size_t)space), parts[i]) &&
-                    read_u64(str_trim(str_slice(line, (size_t)space, line.n)), &v) == 0) {
-                    sum = sat_add(sum, v);
-                }
+            if (space > 0 && str_among(str_slice(line, 0, (size_t)space), parts) &&
+                read_u64(str_trim(str_slice(line, (size_t)space, line.n)), &v) == 0) {
+                sum = sat_add(sum, v);
             }
         }
         r->mem_kernel = sum;

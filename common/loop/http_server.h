@@ -88,7 +88,7 @@ struct http_server_handler {
 };
 
 struct http_server_stats {
-    uint64_t connections_total, connections_refused, requests_total, bad_requests_total;
+    uint64_t connections_total, connections_refused, bad_requests_total;
     uint64_t bytes_in, bytes_out;
     unsigned connections;
     bool listener_lost;             /* somebody shut the listening socket down */

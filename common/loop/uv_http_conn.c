@@ -311,7 +311,6 @@ static bool conn_head(struct http_conn *c, const char *p, size_t n, size_t *ret_
     if (rc != HTTP1_HEAD) {
         return *ret_used > 0;
     }
-    s->stats.requests_total++;
     http_conn_wait(c, HTTP_WAIT_NONE);
     c->req = http_req_new(c);
     s->handler.on_request(s->handler.arg, c->req);

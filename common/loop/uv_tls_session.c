@@ -7,6 +7,7 @@
 
 #include "common/loop/tls_internal.h"
 #include "common/mem.h"
+#include "common/sys/sys_cert.h"
 
 /* -- the BIO -- */
 
@@ -159,15 +160,6 @@ int tls_session_server(struct tls_context *c, struct tls_session **ret, struct e
     return rc;
 }
 
-static bool is_address(const char *name)
-{
-    ASN1_OCTET_STRING *ip = a2i_IPADDRESS(name);
-    bool is = ip != NULL;
-    ASN1_OCTET_STRING_free(ip);
-    ERR_clear_error();
-    return is;
-}
-
 static int session_step(struct tls_session *s, struct err *e);
 
 int tls_session_client(struct tls_context *c, const char *name, uint16_t port,
@@ -182,7 +174,7 @@ int tls_session_client(struct tls_context *c, const char *name, uint16_t port,
     X509_VERIFY_PARAM *param = SSL_get0_param(s->ssl);
     X509_VERIFY_PARAM_set_hostflags(param, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS |
                                                X509_CHECK_FLAG_NEVER_CHECK_SUBJECT);
-    bool address = is_address(name);
+    bool address = sys_cert_is_address(name);
     int good = address ? X509_VERIFY_PARAM_set1_ip_asc(param, name)
                        : X509_VERIFY_PARAM_set1_host(param, name, 0);
     char sni[TLS_NAME_CAP]; /* a copy, because OpenSSL's macro takes a non-const pointer */

@@ -164,7 +164,7 @@ static bool name_ok(const char *name, size_t max)
     return n > 0 && n <= max && strspn(name, set) == n && name[0] != '.' && name[0] != '-';
 }
 
-static bool is_address(const char *text)
+bool sys_cert_is_address(const char *text)
 {
     ASN1_OCTET_STRING *ip = a2i_IPADDRESS(text);
     const bool is_valid = ip != NULL;
@@ -191,9 +191,9 @@ static bool add_sans(X509 *cert, const struct sys_cert_request *r)
     /* A server reads a node's name from the first DNS entry. A client that calls a node whose name
      * is an address looks for an IP entry. */
     bool done = names != NULL && add_san(names, GEN_DNS, r->name) &&
-                (!is_address(r->name) || add_san(names, GEN_IPADD, r->name));
+                (!sys_cert_is_address(r->name) || add_san(names, GEN_IPADD, r->name));
     for (size_t i = 0; i < r->sans_len && done; i++) {
-        done = add_san(names, is_address(r->sans[i]) ? GEN_IPADD : GEN_DNS, r->sans[i]);
+        done = add_san(names, sys_cert_is_address(r->sans[i]) ? GEN_IPADD : GEN_DNS, r->sans[i]);
     }
     done = done && X509_add1_ext_i2d(cert, NID_subject_alt_name, names, 0, 0) == 1;
     GENERAL_NAMES_free(names);
@@ -231,7 +231,7 @@ int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *k
 
 bool sys_cert_san_ok(const char *text)
 {
-    return is_address(text) || name_ok(text, DNS_NAME_MAX);
+    return sys_cert_is_address(text) || name_ok(text, DNS_NAME_MAX);
 }
 
 static int request_check(const struct sys_cert_request *r, struct err *e)

@@ -74,5 +74,7 @@ bool sys_cert_pin(struct str pem, char *dst, size_t cap);
 bool sys_cert_san_ok(const char *text);
 /* Does the private key belong to the first certificate in `cert`? */
 bool sys_cert_matches(struct str cert, struct str key);
+/* Is it an IP address, which a certificate names differently from a host name? */
+bool sys_cert_is_address(const char *text);
 
 #endif

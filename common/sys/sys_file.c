@@ -247,7 +247,6 @@ int sys_space(int fd, struct sys_space *ret)
     *ret = (struct sys_space){
         .total_bytes = (uint64_t)v.f_blocks * v.f_frsize,
         .free_bytes = (uint64_t)v.f_bavail * v.f_frsize,
-        .total_inodes = v.f_files,
         .free_inodes = v.f_favail,
     };
     return 0;

@@ -65,7 +65,6 @@ int sys_remove_tree(int dirfd, const char *name, struct err *e);
 struct sys_space {
     uint64_t total_bytes;
     uint64_t free_bytes;
-    uint64_t total_inodes;
     uint64_t free_inodes;
 };
 int sys_space(int fd, struct sys_space *ret);

@@ -7,20 +7,6 @@ enum { BODY_MAX = 64 * 1024 * 1024 };
 
 /* ---- a signed test request ---- */
 
-/* Appends s in single quotes for a shell. */
-static void quoted(struct buf *out, struct str s)
-{
-    (void)buf_addc(out, '\'');
-    for (size_t i = 0; i < s.n; i++) {
-        if (s.p[i] == '\'') {
-            (void)buf_adds(out, "'\\''");
-        } else {
-            (void)buf_addc(out, s.p[i]);
-        }
-    }
-    (void)buf_addc(out, '\'');
-}
-
 /* Parses the web hook's name from the arguments: JOB HOOK, JOB/HOOK, or JOB/hook/HOOK as in 'agent
  * trigger'. Returns false if the job or the hook is missing. */
 static bool hook_of(const struct cli_args *a, struct str *ret_job, struct str *ret_hook)
@@ -63,7 +49,7 @@ static int test(struct cli_ctx *ctx)
     (void)buf_adds(&ctx->out, "curl -sS");
     if (ctx->tls != NULL && ctx->ca != NULL) {
         (void)buf_adds(&ctx->out, " --cacert ");
-        quoted(&ctx->out, str_of(ctx->ca));
+        cli_text_quoted(&ctx->out, str_of(ctx->ca));
     }
     const struct json *headers = json_get(json_root(doc), "headers");
     for (const struct json *one = headers != NULL ? headers->child : NULL; one != NULL;
@@ -71,15 +57,15 @@ static int test(struct cli_ctx *ctx)
         struct str line = { 0 };
         (void)json_str(one, &line);
         (void)buf_adds(&ctx->out, " -H ");
-        quoted(&ctx->out, line);
+        cli_text_quoted(&ctx->out, line);
     }
     size_t i = 0;
     for (const char *own; (own = cli_args_next(&ctx->args, "header", &i)) != NULL;) {
         (void)buf_adds(&ctx->out, " -H ");
-        quoted(&ctx->out, str_of(own));
+        cli_text_quoted(&ctx->out, str_of(own));
     }
     (void)buf_adds(&ctx->out, " --data-raw "); /* curl's other data options read a file at '@' */
-    quoted(&ctx->out, buf_str(&body));
+    cli_text_quoted(&ctx->out, buf_str(&body));
     (void)buf_addf(&ctx->out, " '%s%s/v1/hooks/%.*s/%.*s'\n",
                    ctx->tls != NULL ? "https://" : "http://", ctx->addr, STR_ARG(job),
                    STR_ARG(hook));

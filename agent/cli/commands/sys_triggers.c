@@ -6,7 +6,6 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/form.h"
-#include "common/insist.h"
 #include "common/text.h"
 
 enum { BODY_MAX = 64 * 1024 * 1024 };
@@ -279,7 +278,6 @@ static int run_backfill(struct cli_ctx *ctx)
 
 int cli_cmd_trigger(struct cli_ctx *ctx)
 {
-    static const char *const verbs[] = { "test", "fire", "pause", "resume" };
     const struct cli_args *a = &ctx->args;
 
     if (cli_args_has(a, "at") || cli_args_has(a, "from") || cli_args_has(a, "to")) {
@@ -291,10 +289,8 @@ int cli_cmd_trigger(struct cli_ctx *ctx)
         return cli_show_list(ctx, buf_cstr(&target), cli_view_triggers,
                              "'agent trigger ls JOB' shows those of one job");
     }
-    for (size_t i = 0; i < ARRAY_LEN(verbs); i++) {
-        if (strcmp(a->pos[0], verbs[i]) == 0 && a->pos_len > 1) {
-            return trigger_do(ctx, verbs[i], a->pos[1], a->pos_len == 3 ? a->pos[2] : NULL);
-        }
+    if (str_among(str_of(a->pos[0]), "test fire pause resume") && a->pos_len > 1) {
+        return trigger_do(ctx, a->pos[0], a->pos[1], a->pos_len == 3 ? a->pos[2] : NULL);
     }
     return cli_fail(CLI_EXIT_USAGE,
                     "agent trigger takes ls [JOB], or test, fire, pause or resume TRIGGER");

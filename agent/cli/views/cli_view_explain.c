@@ -384,7 +384,6 @@ static void print_image(struct cli_view *v, const struct json *root)
     struct str needs = json_slice(root, "image_needs");
     const struct json *without = json_get(root, "image_without");
     double bytes = cli_json_num(root, "image_bytes");
-    struct str name;
     const char *between = "";
 
     if (needs.n == 0 && without == NULL && bytes <= 0) {
@@ -396,14 +395,9 @@ static void print_image(struct cli_view *v, const struct json *root)
         between = ", ";
     }
     if (without != NULL && without->type == JSON_ARRAY) {
-        (void)buf_addf(v->out, "%shas no code for ", between);
-        between = "";
-        JSON_EACH (i, without) {
-            if (json_str(i, &name)) {
-                cli_text_safef(v->out, "%s%.*s", between, STR_ARG(name));
-                between = ", ";
-            }
-        }
+        AUTO_BUF struct buf names = BUF_INIT(CLI_TABLE_MAX);
+        cli_text_join(&names, without, ", ");
+        cli_text_safef(v->out, "%shas no code for %s", between, buf_cstr(&names));
         between = ", ";
     }
     if (bytes > 0) {

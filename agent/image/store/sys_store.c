@@ -108,9 +108,6 @@ void image_store_add_stats(struct image_store *s, int64_t blobs, int64_t bytes)
     pthread_mutex_lock(&s->brief);
     s->stats.blobs += (uint64_t)blobs;
     s->stats.bytes += (uint64_t)bytes;
-    if (bytes < 0) {
-        s->stats.pruned_bytes_total += (uint64_t)-bytes;
-    }
     pthread_mutex_unlock(&s->brief);
 }
 
