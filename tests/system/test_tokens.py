@@ -85,7 +85,7 @@ def test_expiry(world):
 
 
 def test_bad_documents(world):
-    for body in b"", b"{}", b"[]", b'{"name":"x","scopes":["god"]}', \
+    for body in b"", b"{}", b"[]", b"[[[[[[]]]]]]", b'{"name":"x","scopes":["god"]}', \
             b'{"name":"x y","scopes":["read"]}', b'{"name":"x","scopes":["admin"],"prefix":"a"}', \
             b'{"name":"x","scopes":["read"],"expires":"1999-01-01T00:00:00Z"}':
         answer = world.http("POST", "/v1/tokens", body,

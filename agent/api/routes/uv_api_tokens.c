@@ -356,17 +356,12 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
         return;
     }
     struct made *m = api_state_new(c, sizeof(*m), made_wipe);
-    int rc = api_token_parse(body, sys_wall_us(), &m->token, &hashed, &e);
-    if (rc == -EINVAL) {
+    if (api_token_parse(body, sys_wall_us(), &m->token, &hashed, &e) != 0) {
         api_fail(c, 422, "invalid_token", "%s", e.text);
         return;
     }
-    if (rc == 0 && !hashed) {
+    if (!hashed) {
         make_secret(m);
-    }
-    if (rc != 0) {
-        api_fail(c, 503, "queue_full", "out of memory");
-        return;
     }
     if (token_table_named(c->api->tokens, str_of(m->token.name)) != NULL ||
         token_table_find(c->api->tokens, m->token.hash) != NULL) {
@@ -388,9 +383,10 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
     AUTO_BUF struct buf line = BUF_INIT(2048);
     set_creator(&m->token, http_req_user(c->req));
     token_line_write(&line, &m->token);
-    rc = buf_error(&line) != 0 ? buf_error(&line)
-                               : cluster_token_put(c->api->node, str_of(m->token.name),
-                                                   str_trim(buf_str(&line)), create_written, c, &e);
+    const int rc = buf_error(&line) != 0
+                       ? buf_error(&line)
+                       : cluster_token_put(c->api->node, str_of(m->token.name),
+                                           str_trim(buf_str(&line)), create_written, c, &e);
     if (rc != 0) {
         /* Pool: only admins write tokens, so no tenant can use up the space for them. */
         api_fail(c, rc == -ENOBUFS || rc == -ENOSPC || rc == -EDQUOT ? 507 : 503, "table_full",
