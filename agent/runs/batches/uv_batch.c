@@ -27,6 +27,7 @@ enum {
     CHUNK = 64,       /* lines that are read at a time */
     REFUSED_MS = 250, /* pause after the queue has refused a run */
     CHECK_MS = 1000,
+    RESTART_MS = 10 * 1000, /* a missing node may be back after this time */
 };
 
 /* The start of a line in the batch's file. */
@@ -80,6 +81,8 @@ struct runs_batch {
     uint32_t anew;
     int64_t last_end_us; /* of its runs, by their executors' clocks */
     uint64_t pause_ms;
+    uint64_t searched_since_ms;
+    struct scope_timer search_again;
     uint64_t check_ms; /* when to check next for runs that have left the queue unnoticed */
     bool checking;
     struct progress progress;
@@ -645,14 +648,9 @@ static void on_run_found_at_member(void *arg, uint32_t index, enum run_state sta
     }
 }
 
-static void on_members_searched(void *arg)
-{
-    ((struct runs_batch *)arg)->is_searching = false;
-    schedule_batch_advance(arg);
-}
+static void on_members_searched(void *arg, bool may_have_missed);
 
-/* A node that has only lately become the batch's replica node lacks runs that ended before. */
-static void search_members_after_failover(struct runs_batch *b)
+static struct runs_batch_search describe_search(struct runs_batch *b)
 {
     struct runs_batch_search search = { .batch = b->run.id,
                                         .len = b->progress.len,
@@ -665,10 +663,38 @@ static void search_members_after_failover(struct runs_batch *b)
         search.from += is_known && search.from == i;
         search.known_len = is_known ? i + 1 : search.known_len;
     }
+    return search;
+}
+
+/* A node that has only lately become the batch's replica node lacks runs that ended before. */
+static void search_members_after_failover(void *arg)
+{
+    struct runs_batch *b = arg;
+    const struct runs_batch_search search = describe_search(b);
+
     b->is_searching = b->run.epoch > 1 && search.from < search.len;
     if (b->is_searching) {
         runs_search_members_for_batch_runs(b->node, scope_of(b), &search);
     }
+}
+
+/* No record is not "never ran". A run before a known run has been created, so the nodes that may
+ * have it are awaited while their replicas count. Later runs mostly never were, and wait less. */
+static void on_members_searched(void *arg, bool may_have_missed)
+{
+    struct runs_batch *b = arg;
+    const struct runs_batch_search left = describe_search(b);
+    const bool lacks_created_run = left.from < left.known_len;
+    const bool is_early = loop_now_ms(b->node->loop) - b->searched_since_ms < RESTART_MS;
+
+    if (may_have_missed && (lacks_created_run || is_early)) {
+        CODE_PROBE(batch_awaits_missing_nodes);
+        scope_timer_start(scope_of(b), &b->search_again, CHECK_MS, 0, search_members_after_failover,
+                          b);
+        return;
+    }
+    b->is_searching = false;
+    schedule_batch_advance(b);
 }
 
 static void on_batch_runs_read(void *arg, int status, const struct job_store_batched *v, size_t len)
@@ -698,6 +724,7 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
         record_run_state(b, v[i].index, state, v[i].ended_us);
     }
     b->ready = true;
+    b->searched_since_ms = loop_now_ms(b->node->loop);
     search_members_after_failover(b);
     schedule_batch_advance(b);
 }

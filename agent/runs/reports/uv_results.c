@@ -264,6 +264,7 @@ struct search {
     struct runs_batch_search asked; /* `from` is the current page */
     uint32_t count;
     bool has_rows;
+    bool may_have_missed;
 };
 
 static bool write_search_request(void *arg, const struct member *m, struct buf *body)
@@ -299,13 +300,15 @@ static void search_page(struct search *x);
 static void on_page_searched(void *arg, const struct cluster_tally *tally)
 {
     struct search *x = arg;
+    const size_t copies = x->node->settings.store.replicas;
 
+    x->may_have_missed |= copies > 1 && tally->silent + tally->missing >= copies;
     x->asked.from += x->count;
     if (x->asked.from < x->asked.len && (x->has_rows || x->asked.from < x->asked.known_len)) {
         search_page(x);
     } else {
         (void)scope_end(scope_of(x));
-        x->asked.on_done(x->asked.arg);
+        x->asked.on_done(x->asked.arg, x->may_have_missed);
     }
 }
 

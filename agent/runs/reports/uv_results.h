@@ -43,7 +43,9 @@ struct runs_batch_search {
     uint32_t known_len; /* the batch is known to have created so many runs */
     /* Is called for each record that a member has, so a run may be reported several times. */
     void (*on_found)(void *arg, uint32_t index, enum run_state state);
-    void (*on_done)(void *arg);
+    /* may_have_missed: so many nodes were silent or missing that they could have all of a run's
+     * records. */
+    void (*on_done)(void *arg, bool may_have_missed);
     void *arg;
 };
 /* Asks the live members for their records of an unfinished batch's runs. Copies *asked. */

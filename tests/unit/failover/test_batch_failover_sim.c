@@ -6,9 +6,18 @@
 
 static void finish_all_programs(void)
 {
-    for (size_t host = 0; host < 4; host++) {
+    for (size_t host = 0; host < SCRIPT_HOSTS; host++) {
         script_finish(host);
     }
+}
+
+static void delete_replica(size_t host, struct ulid id)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+
+    runs_delete_replica(virtual_hosts[host].node, id);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(script_record(host, id).epoch == 0);
 }
 
 SCENARIO(a_succeeded_line_is_not_executed_again_by_a_successor_that_lacks_its_record)
@@ -27,10 +36,7 @@ SCENARIO(a_succeeded_line_is_not_executed_again_by_a_successor_that_lacks_its_re
     script_power_off(0);
     /* The node with the record must not become a replica node of the repeated line. */
     script_intercept(successor, script_host_of(batch.replica_nodes[1]), "replicate", VIRTUAL_RESET);
-    struct virtual_host *was = virtual_be(&virtual_hosts[successor]);
-    runs_delete_replica(virtual_hosts[successor].node, line);
-    (void)virtual_be(was);
-    SCRIPT_AWAIT(script_record(successor, line).epoch == 0);
+    delete_replica(successor, line);
     SCRIPT_AWAIT(script_owns_run(successor, batch.id));
     for (unsigned s = 0; s < 30; s++) {
         script_pass(1);
@@ -39,4 +45,51 @@ SCENARIO(a_succeeded_line_is_not_executed_again_by_a_successor_that_lacks_its_re
     assert_int_equal(script_record(successor, batch.id).state, RUN_SUCCEEDED);
     assert_int_equal(script_seen.starts, 3 + lost);
     virtual_cluster_stop();
+}
+
+/* The first line's records are on the owner, which dies, and on a node that is off for a while.
+ * The successor lacks so many lines. */
+static void play_line_on_missing_nodes(unsigned lacked, unsigned off_s)
+{
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("batch failover"), .nodes = 5, .replicas = 2 });
+    script_apply(0, ",\"prefer\":[\"node.name=n0\"]");
+    const struct run batch = script_accept_batch(0, "{\"count\":3,\"batch\":{\"concurrency\":1}}");
+    const size_t former = script_host_of(batch.replica_nodes[0]);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_finish(0);
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    script_pass(1);
+    const struct run first = script_record(0, ulid_plus(batch.id, 1));
+    virtual_node_leave(&virtual_hosts[former]);
+    SCRIPT_AWAIT(script_record(0, batch.id).replica_nodes[0] != batch.replica_nodes[0]);
+    const size_t successor = script_host_of(script_record(0, batch.id).replica_nodes[0]);
+    script_pass(1);
+    script_power_off(0);
+    for (unsigned i = 1; i <= lacked; i++) {
+        delete_replica(successor, ulid_plus(batch.id, i));
+    }
+    SCRIPT_AWAIT(script_owns_run(successor, batch.id));
+    script_pass(off_s);
+    virtual_node_start(&virtual_hosts[former]);
+    for (unsigned s = 0; s < 60; s++) {
+        script_pass(1);
+        finish_all_programs();
+    }
+    assert_int_equal(script_record(successor, batch.id).state, RUN_SUCCEEDED);
+    for (size_t host = 1; host < SCRIPT_HOSTS; host++) {
+        const struct run now = script_record(host, first.id);
+        assert_true(now.epoch == 0 || now.ended_us == first.ended_us);
+    }
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_line_before_a_known_line_waits_for_the_missing_nodes)
+{
+    play_line_on_missing_nodes(1, 60);
+}
+
+SCENARIO(the_lines_after_the_last_known_line_wait_for_a_node_that_restarts)
+{
+    play_line_on_missing_nodes(2, 3);
 }
