@@ -393,6 +393,9 @@ struct run {
     uint16_t user_retries; /* how often a user has asked for a retry */
     /* how often an owner has undone a takeover that was made in a split (replica.h) */
     uint16_t reclaims;
+    /* In a run of a batch: the batch's user_retries when the run was created or last retried.
+     * Release 0.6.0 drops this member, so a batch may retry such a run once more. */
+    uint16_t batch_retries;
     /* Set in every new run, and read by nobody here. A member of release 0.6.0 needs both to merge
      * in the order of replica.h. */
     uint8_t ends_stand;

@@ -35,6 +35,7 @@ static int own(struct job_db *db, const struct ulid *batch, const struct ulid *l
         struct job_store_batched *x = &v[*n];
         *x = (struct job_store_batched){ .index = index_of(batch, sys_sqlite_column(&u, 0)),
                                          .attempt = (uint32_t)sqlite3_column_int64(u.st, 1),
+                                         .batch_retries = (uint16_t)sqlite3_column_int64(u.st, 6),
                                          .ended_us = sqlite3_column_int64(u.st, 3),
                                          .output_bytes = (uint64_t)sqlite3_column_int64(u.st, 4),
                                          .files_bytes = (uint64_t)sqlite3_column_int64(u.st, 5) };
@@ -64,6 +65,7 @@ static int copies(struct job_db *db, const struct ulid *batch, const struct ulid
                                             .attempt = run.attempt,
                                             .state = (enum run_state)run.state,
                                             .owner = run_owner(&run),
+                                            .batch_retries = run.batch_retries,
                                             .ended_us = run.ended_us,
                                             .output_bytes = run.output_bytes,
                                             .files_bytes = run.files_bytes };

@@ -864,6 +864,7 @@ void runs_submit_batch_run(struct node *n, const struct run *batch, uint32_t ind
     r->run.batch_index = index + 1;
     r->run.attempt = attempt;
     r->run.epoch = batch->epoch;
+    r->run.batch_retries = batch->user_retries;
     r->run.ends_stand = true;
     r->run.success_stands = true;
     /* Count the earlier attempts as retries, so that this record wins over every earlier record of

@@ -65,7 +65,6 @@ struct runs_batch {
     struct scope_defer go;
     unsigned making;   /* submits and retries in flight */
     bool placed;       /* the queue knows that the batch is running */
-    bool is_new_retry; /* a user's retry, which begins in this process */
     bool asked;        /* loading of the document, the rules and the existing runs has begun */
     bool ready;        /* that loading is complete */
     bool is_searching; /* the members are being asked for the runs that the store lacks */
@@ -716,9 +715,7 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
                          &now) &&
             now.attempt > v[i].attempt) {
             state = RUN_QUEUED; /* a user has retried it during the read */
-        } else if (failed && !b->run.is_reopened &&
-                   (b->is_new_retry || v[i].ended_us < b->run.queued_us)) {
-            /* The times alone would not do: an end has the clock of its executor. */
+        } else if (failed && !b->run.is_reopened && v[i].batch_retries < b->run.user_retries) {
             state = PROGRESS_AGAIN;
         }
         record_run_state(b, v[i].index, state, v[i].ended_us);
@@ -819,7 +816,6 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
 
     b->node = n;
     b->run = *run;
-    b->is_new_retry = run->user_retries != 0 && run->state == RUN_QUEUED;
     b->cancelled = run->cancel_asked != 0;
     scope_hook_add(scope_of(b), &b->unlink, batch_unlink, b);
     list_push_back(&n->runs->batches.list, &b->link);

@@ -26,7 +26,11 @@ static void enqueue_retry(struct request *r, const struct run *run, const struct
     struct job_event ev = {
         .type = JOB_EV_RETRY, .id = r->id, .token = r->token, .run = &next, .former = former
     };
+    struct run batch;
 
+    if (run_is_of_batch(run) && job_core_run(get_run_queue(r->node), run_batch(run), &batch)) {
+        next.batch_retries = batch.user_retries;
+    }
     next.is_reopened = r->is_reopening;
     runs_spare_from_deletion(r->node, &next);
     runs_process_job_event(r->node, &ev);

@@ -93,3 +93,45 @@ SCENARIO(the_lines_after_the_last_known_line_wait_for_a_node_that_restarts)
 {
     play_line_on_missing_nodes(2, 3);
 }
+
+static int fail_program(const struct virtual_execution *x, struct str payload, struct buf *output)
+{
+    return 1;
+}
+
+/* In the retry, the first line fails again on a node whose clock is behind. Then the owner
+ * restarts.
+ */
+SCENARIO(a_retried_batch_retries_each_line_once_whatever_the_clocks)
+{
+    struct script_answer answer;
+
+    script_begin(
+        &(struct script_cluster){ .seed = test_seed("batch failover"), .nodes = 2, .replicas = 2 });
+    virtual_program = fail_program;
+    script_apply(0, ",\"require\":[\"node.name=n1\"]");
+    const struct ulid id = script_accept_batch(0, "{\"count\":3,\"batch\":{\"concurrency\":1}}").id;
+    virtual_hosts[1].wall_off_us = 50 * 1000000;
+    while (script_record(0, id).state != RUN_FAILED) {
+        script_pass(1);
+        script_finish(1);
+    }
+    virtual_hosts[1].wall_off_us = 0;
+    script_retry(0, id, &answer);
+    SCRIPT_AWAIT(script_seen.starts == 4);
+    script_finish(1);
+    SCRIPT_AWAIT(script_seen.starts == 5);
+    script_pass(1);
+    script_power_off(0);
+    virtual_node_start(&virtual_hosts[0]);
+    for (unsigned s = 0; s < 30; s++) {
+        script_pass(1);
+        script_finish(1);
+    }
+    for (unsigned i = 1; i <= 3; i++) {
+        assert_int_equal(script_record(0, ulid_plus(id, i)).user_retries, 1);
+    }
+    assert_int_equal(script_record(0, id).state, RUN_FAILED);
+    virtual_program = NULL;
+    virtual_cluster_stop();
+}
