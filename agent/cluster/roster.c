@@ -23,6 +23,7 @@ static const struct fields_row row_fields[] = {
     ROW(zone, "zone", TEXT, .flags = FIELDS_OMIT),
     ROW(address, "address", TEXT, .flags = FIELDS_OMIT),
     ROW(joined_us, "joined_us", UINT, .flags = FIELDS_OMIT),
+    ROW(job_clock, "job_clock", UINT, .flags = FIELDS_OMIT),
     ROW(is_restored, "restored", BOOL, .flags = FIELDS_OMIT),
     ROW(stored_us, "stored_us", UINT, .flags = FIELDS_OMIT),
     ROW(dropped_us, "dropped_us", UINT, .flags = FIELDS_OMIT),

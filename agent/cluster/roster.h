@@ -38,6 +38,8 @@ struct roster_row {
     char zone[ROSTER_TEXT_CAP];
     char address[ROSTER_TEXT_CAP]; /* gossip address; "" until the node has found its cluster */
     int64_t joined_us; /* Unix time of the first row for this data directory; 0: unknown */
+    /* The table's clock of the newest job when the node was first active with that directory. */
+    uint64_t job_clock;
     bool is_restored; /* that data directory is from a backup or a snapshot: no machine was added */
     /* Unix time by which the node has last stored a run, a replica or a claim. Nobody reads it. It
      * is written so that the table notices if the node's disk returns to an earlier state. */

@@ -13,7 +13,7 @@
 
 enum {
     NEW_NODE_MS = 30 * 60 * 1000, /* for this long after its join, a node may replace another */
-    SAME_AGE_MS = 60 * 1000,      /* see find_end_of_setup_ms() */
+    SAME_AGE_MS = 60 * 1000,      /* see has_joined_after_setup() */
     RESTART_MS = 10 * 1000,       /* a node that is missing for less may only restart its process */
     ROW_WAIT_MS = 5000,           /* longest wait for the row with a new member's zone */
     REPLACED_DIVISOR = 30, /* a replaced node is awaited for this part of cluster.repair_after */
@@ -83,11 +83,30 @@ uint64_t roster_get_disk_id(const struct node *n, uint32_t id)
     return node != NULL ? node->row.disk : 0;
 }
 
-bool roster_has_newer_disk(const struct node *n, uint32_t id, int64_t since_us)
+/* Returns how far the node's clock is ahead. The table forgets that when gossip reaps a dead node.
+ */
+static int64_t get_clock_ahead_ms(const struct node *n, const struct roster_node *node)
+{
+    if (!node->alive) {
+        return node->ahead_ms;
+    }
+    return table_read_comparison(table_core(n->table), str_of(node->name)).heard_ahead_ms;
+}
+
+/* Returns the time of the node's join by this machine's clock. */
+static int64_t get_join_time_ms(const struct node *n, const struct roster_node *node)
+{
+    return node->row.joined_us / 1000 - get_clock_ahead_ms(n, node);
+}
+
+bool roster_has_newer_disk(const struct node *n, uint32_t id, struct ulid run)
 {
     const struct roster_node *node = roster_find_node(n, id);
+    const struct roster_node *entry = roster_find_node(n, ulid_node(run));
+    const int64_t created_ms =
+        (int64_t)ulid_ms(run) - (entry != NULL ? get_clock_ahead_ms(n, entry) : 0);
 
-    return node == NULL || node->row.joined_us > since_us ||
+    return node == NULL || get_join_time_ms(n, node) > created_ms ||
            (node->first_disk != 0 && node->row.disk != node->first_disk);
 }
 
@@ -159,7 +178,8 @@ bool roster_next_absent_node(const struct node *n, size_t *pos, struct roster_ab
             *ret = (struct roster_absent){ .name = node->name,
                                            .is_missing = node->state != ROSTER_REMOVED,
                                            .counts = node->counts,
-                                           .away_ms = node->missing_ms };
+                                           .away_ms = node->missing_ms,
+                                           .ahead_ms = node->ahead_ms };
             return true;
         }
     }
@@ -382,6 +402,7 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     if (node == NULL || node == get_roster(n)->self) {
         return;
     }
+    node->ahead_ms = get_clock_ahead_ms(n, node);
     if (m->foreign && !node->has_row) {
         remove_node(get_roster(n), node); /* it had no data when it was first seen */
         return;
@@ -400,23 +421,14 @@ static void on_member_changed(struct node *n, const struct member_news *news)
     roster_update_node_state(n, node);
 }
 
-/* Nodes that were set up together do not replace each other. Returns the Unix time at which this
- * node's setup ended: SAME_AGE_MS after its join, or earlier when a job was applied. */
-static int64_t find_end_of_setup_ms(const struct node *n, const struct roster_node *node)
+/* Nodes that were set up together do not replace each other. A node's setup ends SAME_AGE_MS after
+ * its join, or earlier when a job is applied. */
+static bool has_joined_after_setup(const struct node *n, const struct roster_node *newer,
+                                   const struct roster_node *older)
 {
-    const int64_t joined_ms = node->row.joined_us / 1000;
-    int64_t end_ms = joined_ms + SAME_AGE_MS;
-    struct table_walk walk = { .type = TABLE_JOB };
+    const int64_t later_ms = get_join_time_ms(n, newer) - get_join_time_ms(n, older);
 
-    if (end_ms + NEW_NODE_MS < sys_wall_us() / 1000) {
-        return end_ms; /* every node that is still new has joined later */
-    }
-    for (struct table_row_view job; table_next(table_core(n->table), &walk, &job);) {
-        if (job.written_ms > joined_ms && job.written_ms < end_ms) {
-            end_ms = job.written_ms;
-        }
-    }
-    return end_ms;
+    return later_ms > SAME_AGE_MS || (later_ms > 0 && newer->row.job_clock > older->row.job_clock);
 }
 
 /* Has a new machine taken this missing node's place? A cloud replaces a pool's machines faster than
@@ -434,15 +446,25 @@ static bool has_replacement(const struct node *n, const struct roster_node *node
         return false;
     }
     const int64_t now_ms = sys_wall_us() / 1000;
-    const int64_t setup_end_ms = find_end_of_setup_ms(n, node);
     for (size_t i = 0; i < r->len; i++) {
         const struct roster_node *other = r->nodes[i];
-        const int64_t joined_ms = other->row.joined_us / 1000;
+        const int64_t joined_ms = get_join_time_ms(n, other);
         missing += other->counts && !other->alive;
         joined += other->counts && other->alive && llabs(now_ms - joined_ms) < NEW_NODE_MS &&
-                  joined_ms > setup_end_ms && !other->row.is_restored;
+                  has_joined_after_setup(n, other, node) && !other->row.is_restored;
     }
     return joined >= missing;
+}
+
+static uint64_t find_newest_job_clock(const struct node *n)
+{
+    struct table_walk walk = { .type = TABLE_JOB };
+    uint64_t clock = 0;
+
+    for (struct table_row_view job; table_next(table_core(n->table), &walk, &job);) {
+        clock = job.clock > clock ? job.clock : clock;
+    }
+    return clock;
 }
 
 /* Also called when this node becomes active, so that members see no active node with an old id. */
@@ -453,6 +475,10 @@ static void publish_disk_id(struct node *n)
     if (roster_renew_reverted_identity(n)) {
         increment_roster_version(r);
         r->written_ms = 0;
+    }
+    if (r->has_new_disk_id && !r->has_job_clock && fitness_is_active(n)) {
+        r->has_job_clock = true;
+        r->self->row.job_clock = find_newest_job_clock(n);
     }
     roster_refresh_rows(n);
 }
@@ -510,6 +536,7 @@ static void add_self_to_roster(struct node *n)
         roster_row_parse(stored.value, &row, NULL) == 0 && row.disk == r->identity.disk) {
         r->self->row.state = row.state == ROSTER_DRAINING ? ROSTER_DRAINING : ROSTER_SERVING;
         r->self->row.joined_us = row.joined_us;
+        r->self->row.job_clock = row.job_clock;
         r->self->row.is_restored = row.is_restored;
         r->self->row.stored_us = row.stored_us;
         memcpy(r->self->row.address, row.address, sizeof row.address);

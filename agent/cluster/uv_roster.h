@@ -46,9 +46,9 @@ uint64_t roster_get_version(const struct node *n);
 uint64_t roster_get_fingerprint(const struct node *n);
 /* The id of that node's data directory; 0: not known. */
 uint64_t roster_get_disk_id(const struct node *n, uint32_t id);
-/* Has that node got another data directory after this Unix time, or after this node's disk last
- * heard of it? Also true for an unknown id. */
-bool roster_has_newer_disk(const struct node *n, uint32_t id, int64_t since_us);
+/* Has that node got another data directory after this run was created, or after this node's disk
+ * last heard of it? Also true for an unknown id. */
+bool roster_has_newer_disk(const struct node *n, uint32_t id, struct ulid run);
 /* Call when this node stores something that a return to a snapshot would take from the cluster. */
 void roster_note_store_change(struct node *n);
 /* Returns a node's name, even if gossip has forgotten the node. Returns NULL for an unknown id. */
@@ -73,6 +73,7 @@ struct roster_absent {
     bool is_missing;  /* false: the node has stopped after `agent leave` */
     bool counts;
     uint64_t away_ms; /* time since the node went; at most the time since this process started */
+    int64_t ahead_ms; /* how far its clock was ahead of this machine's; 0: unknown */
 };
 /* Iterates over the unreachable full members that have a row. Start with *pos = 0. */
 bool roster_next_absent_node(const struct node *n, size_t *pos, struct roster_absent *ret);

@@ -11,6 +11,7 @@ struct roster_node {
     /* all zero unless has_row; for this node: the row that it should publish */
     struct roster_row row;
     bool has_row;
+    int64_t ahead_ms;    /* how far its clock was ahead when it was last alive */
     uint64_t first_disk; /* row.disk as this node's disk had it at the start; 0: unknown */
     bool alive;          /* as gossip says */
     bool is_runner;      /* as gossip says, or as the row says while the node is not alive */
@@ -28,6 +29,7 @@ struct roster_node {
 struct roster {
     struct roster_identity identity;
     bool has_new_disk_id; /* this process has drawn identity.disk */
+    bool has_job_clock;   /* this process has set self->row.job_clock */
     bool has_stored; /* roster_note_store_change() was called since row.stored_us last changed */
     bool found;      /* this node has found its cluster, and no clone of this node is a member */
     struct roster_node *self;

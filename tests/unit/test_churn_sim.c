@@ -122,6 +122,28 @@ SCENARIO(ended_runs_outlast_machines_that_are_replaced_in_the_clusters_first_min
     replace_machines();
 }
 
+SCENARIO(machines_are_replaced_by_machines_whose_clocks_are_behind)
+{
+    begin_cluster(3, "");
+    complete_runs(3);
+    virtual_hosts[3].wall_off_us = virtual_hosts[4].wall_off_us = -50 * 1000000;
+    replace_machines();
+}
+
+SCENARIO(a_node_whose_clock_is_ahead_does_not_replace_a_node_of_the_same_setup)
+{
+    script_begin(&(struct script_cluster){ .seed = test_seed("churn"), .nodes = 2, .replicas = 2 });
+    script_set_repair_after(DEFAULT_REPAIR_AFTER_S);
+    virtual_hosts[2].wall_off_us = 55 * 1000000;
+    virtual_node_start(&virtual_hosts[2]);
+    script_pass(5);
+    const uint32_t missing = virtual_hosts[1].node->id32;
+    script_power_off(1);
+    script_pass(60);
+    assert_true(roster_is_valid_replica_node(virtual_hosts[0].node, missing));
+    virtual_cluster_stop();
+}
+
 SCENARIO(ended_runs_outlast_machines_that_systemd_stops_before_their_replacements_join)
 {
     begin_old_cluster();

@@ -117,8 +117,7 @@ static void add_facts_of_present_owner(struct node *n, const struct run *run,
     f->age =
         is_replica_expired(n, run, true) ? OWNERSHIP_EXPIRED : runs_find_record_age(n, run->id);
     if (f->age == OWNERSHIP_RESTORED) {
-        f->witness =
-            runs_weigh_statement(n, run_owner(run), f->witness, (int64_t)ulid_ms(run->id) * 1000);
+        f->witness = runs_weigh_statement(n, run_owner(run), f->witness, run->id);
     }
 }
 

@@ -107,9 +107,7 @@ static bool is_id_from_beyond_split(const struct node *n, struct ulid id)
 
     for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
         if (absent.counts && cluster_hash_node_name(str_of(absent.name)) == ulid_node(id)) {
-            const int64_t ahead_ms =
-                table_read_comparison(table_core(n->table), str_of(absent.name)).heard_ahead_ms;
-            return (int64_t)(ulid_ms(id) + absent.away_ms) > sys_wall_us() / 1000 + ahead_ms;
+            return (int64_t)(ulid_ms(id) + absent.away_ms) > sys_wall_us() / 1000 + absent.ahead_ms;
         }
     }
     return false;

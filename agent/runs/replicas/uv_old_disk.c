@@ -76,13 +76,13 @@ static bool is_member_disk_known(struct node *n, const struct member *m)
 }
 
 enum ownership_witness runs_weigh_statement(struct node *n, uint32_t id,
-                                            enum ownership_witness said, int64_t since_us)
+                                            enum ownership_witness said, struct ulid run)
 {
     const struct member *m = member_find_live_by_id(n, id);
 
     if (m != NULL && is_member_disk_known(n, m)) {
-        CODE_PROBE_IF(old_disk_witness_has_new_disk, roster_has_newer_disk(n, id, since_us));
-        return roster_has_newer_disk(n, id, since_us) ? OWNERSHIP_WITNESS_VOID : said;
+        CODE_PROBE_IF(old_disk_witness_has_new_disk, roster_has_newer_disk(n, id, run));
+        return roster_has_newer_disk(n, id, run) ? OWNERSHIP_WITNESS_VOID : said;
     }
     return (m != NULL && m->fitness == FITNESS_ACTIVE) || fitness_awaits_node(n, id)
                ? OWNERSHIP_WITNESS_AWAITED
@@ -118,7 +118,7 @@ static enum ownership_witness hear_witness(const struct runs_replication_at *h,
     }
     /* After a restore, a run that its replica node lacks may end as `lost`, so that node's answer
      * is checked first. Without a restore the answer only makes this node ask all members. */
-    return age == OWNERSHIP_RESTORED ? runs_weigh_statement(n, h->id, h->said, run->created_us)
+    return age == OWNERSHIP_RESTORED ? runs_weigh_statement(n, h->id, h->said, run->id)
                                      : (enum ownership_witness)h->said;
 }
 

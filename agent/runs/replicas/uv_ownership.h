@@ -166,9 +166,9 @@ void runs_handle_missing_replica(struct node *n, struct ulid id, uint32_t replic
 /* Releases held runs, or ends them as lost. Call at each tick, and when the node becomes active. */
 void runs_judge_held_runs(struct node *n);
 enum ownership_age runs_find_record_age(const struct node *n, struct ulid run);
-/* Returns what a node's statement about a run counts for. The node got the run at since_us. */
+/* Returns what a node's statement about a run counts for. */
 enum ownership_witness runs_weigh_statement(struct node *n, uint32_t id,
-                                            enum ownership_witness said, int64_t since_us);
+                                            enum ownership_witness said, struct ulid run);
 void runs_note_member_arrival(struct node *n);
 
 #endif

@@ -422,3 +422,22 @@ SCENARIO(a_run_is_from_the_backup_whatever_the_clock_of_its_entry_node)
     assert_int_equal(runs_find_record_age(n, script_accept_delayed(0, 600).id), OWNERSHIP_CURRENT);
     virtual_cluster_stop();
 }
+
+/* The second start leaves only the times to tell that the witness's disk is newer than the run. */
+SCENARIO(a_new_disk_says_nothing_although_its_nodes_clock_is_behind)
+{
+    begin_cluster(2, 2, "");
+    virtual_hosts[1].wall_off_us = -50 * 1000000;
+    const struct run run = script_accept_delayed(0, 20);
+    script_pass(1);
+    script_replace_disk(1);
+    script_pass(15);
+    script_power_off(0);
+    virtual_node_start(&virtual_hosts[0]);
+    script_pass(15);
+    const struct node *n = virtual_hosts[0].node;
+    assert_true(roster_has_newer_disk(n, run.replica_nodes[0], run.id));
+    assert_false(roster_has_newer_disk(n, run.replica_nodes[0], script_accept(0, "").id));
+    assert_false(roster_has_newer_disk(n, n->id32, script_accept(1, "").id));
+    virtual_cluster_stop();
+}
