@@ -136,19 +136,9 @@ int job_replica_cmp(const struct run *a, const struct run *b)
     return cmp_rest(a, b);
 }
 
-/* One version has two contents only if the owner's disk was restored from a backup. */
-static int cmp_outbox(const struct run_outbox *a, const struct run_outbox *b)
+static bool is_later_version(const struct run_outbox *a, const struct run_outbox *b)
 {
-    if (a->version != b->version) {
-        return order(a->version, b->version);
-    }
-    if (a->len != b->len) {
-        return order(a->len, b->len);
-    }
-    if (a->dropped != b->dropped) {
-        return order(a->dropped, b->dropped);
-    }
-    return memcmp(a->entries, b->entries, a->len * sizeof a->entries[0]);
+    return a->version != b->version ? a->version > b->version : a->dropped > b->dropped;
 }
 
 /* A lower epoch wins only for what its owner has stored without knowing of the higher epoch: a
@@ -177,9 +167,14 @@ struct job_replica_joined job_replica_join(struct run *have, const struct run *c
         have->cancel_asked = 1;
         joined.has_gained = true;
     }
-    if (job_replica_is_same_stage(have, loser) && cmp_outbox(&loser->outbox, &have->outbox) > 0) {
+    if (job_replica_is_same_stage(have, loser) && is_later_version(&loser->outbox, &have->outbox)) {
+        const struct run_outbox earlier = have->outbox;
         have->outbox = loser->outbox;
+        joined.has_new_entries = run_outbox_join(&have->outbox, &earlier);
         joined.has_gained = true;
+    } else if (job_replica_is_same_stage(have, loser) || job_replica_is_same_end(have, loser)) {
+        joined.has_new_entries = run_outbox_join(&have->outbox, &loser->outbox);
+        joined.has_gained |= joined.has_new_entries;
     }
     return joined;
 }

@@ -20,8 +20,9 @@
  *   8. the higher `seq`, which the owner raises with every message
  *   9. the remaining fields, for records without a `seq`
  *
- * A request to cancel stays until a user retries the run. The outbox goes with the body, except
- * that its higher version stays if tests 1 to 7 find no difference.
+ * A request to cancel stays until a user retries the run. Two outboxes are merged per entry
+ * (run_outbox_join()) if the records have the same end, or if tests 1 to 7 find no difference. In
+ * the latter case the higher version stays. What a losing end has triggered goes with that end.
  *
  * Within one epoch an owner's record never goes from ended to not ended: a retry that a user
  * requests begins a new epoch.
@@ -59,11 +60,13 @@ int job_replica_cmp(const struct run *a, const struct run *b);
 bool job_replica_is_same_stage(const struct run *a, const struct run *b);
 
 struct job_replica_joined {
-    bool has_new_body; /* the body is that of `come` */
-    bool has_gained;   /* the record that lost has added a cancel or a later outbox */
+    bool has_new_body;    /* the body is that of `come` */
+    bool has_gained;      /* the record that lost has added a cancel or a later outbox */
+    bool has_new_entries; /* the outbox has entries from both records, so the owner may lack some */
 };
 /* Merges `come` into *have. The resulting record does not depend on the order in which records
- * arrive, or on how often: the join is commutative, associative and idempotent. */
+ * arrive, or on how often: the join is commutative, associative and idempotent. With one limit: a
+ * record with another end discards the outbox, so what it has beaten must arrive again. */
 struct job_replica_joined job_replica_join(struct run *have, const struct run *come);
 
 /* Of two records of a run, `stands` won and `other` lost. Returns true if `other` has ended under
@@ -124,6 +127,9 @@ struct job_replica {
     /* Only the record that lost had a request to cancel the run. The replica here has the request
      * now, and the caller must send it to the run's owner. */
     bool owner_lacks_cancel;
+    /* The stored outbox has entries from both records. The caller must pass it on: a replica to the
+     * run's owner, and the owner's record to the triggers and the replica nodes. */
+    bool has_joined_outbox;
     /* if `said` is KEPT and the owner changed: the previous owner, which must be notified */
     uint32_t former;
     /* If `said` is REFUSED: the stored record that wins. If it is DEMOTED: this node's own record,

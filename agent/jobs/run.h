@@ -350,6 +350,9 @@ struct run_outbox_entry {
     uint32_t place;
     uint16_t attempt;
     uint16_t user_retries;
+    /* How often the entry has gone back in the order of run_outbox_join(), as when a retry reopens
+     * it. run_outbox_mark() counts that. */
+    uint16_t reopenings;
     union {               /* stored as "status" */
         uint16_t status;  /* a call-back: the receiver's last HTTP status; 0: no response */
         uint16_t outcome; /* a follower: enum pipeline_outcome */
@@ -693,6 +696,10 @@ bool run_outbox_add(struct run_outbox *o, const struct run_outbox_entry *entry);
 /* Replaces the entry that has the same attempt, kind, role and place. Returns false if there is
  * none. */
 bool run_outbox_mark(struct run_outbox *o, const struct run_outbox_entry *entry);
+/* Merges the entries of `other` into *o, and returns whether that changes *o. Of two forms of an
+ * entry the later one stays: by a pipeline's continuations, then by reopenings, then finished over
+ * waiting, then by more tries or a wider cancel. A full outbox takes no further entry. */
+bool run_outbox_join(struct run_outbox *o, const struct run_outbox *other);
 /* Returns the entry with RUN_ROLE_PIPELINE, or NULL. */
 const struct run_outbox_entry *run_find_pipeline_entry(const struct run *r);
 const char *run_outbox_state_name(enum run_outbox_state s); /* "waiting" */

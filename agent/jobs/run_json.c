@@ -292,6 +292,7 @@ static const struct fields_row outbox_entry_fields[] = {
     ENTRY(tries, UINT, .flags = FIELDS_OMIT),
     ENTRY(status, UINT, .flags = FIELDS_OMIT),
     ENTRY(round, UINT, .flags = FIELDS_OMIT),
+    ENTRY(reopenings, UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 

@@ -103,6 +103,39 @@ bool run_outbox_add(struct run_outbox *o, const struct run_outbox_entry *entry)
     return true;
 }
 
+/* A shorter prefix cancels more steps. */
+static unsigned rank_tries_or_cancel(const struct run_outbox_entry *e)
+{
+    return e->role == RUN_ROLE_PIPELINE && e->cancel_scope != 0 ? 256U - e->cancel_scope : e->tries;
+}
+
+/* Is `a` the later form of an entry? The order is total: the last rows only break ties. */
+static bool is_later(const struct run_outbox_entry *a, const struct run_outbox_entry *b)
+{
+    const bool is_pipeline = a->role == RUN_ROLE_PIPELINE;
+    const uint64_t tests[][2] = {
+        { is_pipeline ? a->continuations : 0, is_pipeline ? b->continuations : 0 },
+        { a->reopenings, b->reopenings },
+        { !is_open(a), !is_open(b) },
+        { a->state == RUN_OUTBOX_DELIVERED, b->state == RUN_OUTBOX_DELIVERED },
+        { rank_tries_or_cancel(a), rank_tries_or_cancel(b) },
+        { a->round, b->round },
+        { a->user_retries, b->user_retries },
+        { (uint64_t)a->at_us, (uint64_t)b->at_us },
+        { (uint64_t)a->ended_us, (uint64_t)b->ended_us },
+        { a->state, b->state },
+        { a->status, b->status },
+        { a->end, b->end },
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(tests); i++) {
+        if (tests[i][0] != tests[i][1]) {
+            return tests[i][0] > tests[i][1];
+        }
+    }
+    return false;
+}
+
 bool run_outbox_mark(struct run_outbox *o, const struct run_outbox_entry *entry)
 {
     const size_t at = index_of(o, entry);
@@ -110,9 +143,35 @@ bool run_outbox_mark(struct run_outbox *o, const struct run_outbox_entry *entry)
     if (at == o->len) {
         return false;
     }
-    o->entries[at] = *entry;
+    struct run_outbox_entry next = *entry;
+    next.reopenings = o->entries[at].reopenings;
+    if (is_later(&o->entries[at], &next) && next.reopenings < UINT16_MAX) {
+        next.reopenings++;
+    }
+    o->entries[at] = next;
     o->version++;
     return true;
+}
+
+bool run_outbox_join(struct run_outbox *o, const struct run_outbox *other)
+{
+    bool has_changed = false;
+
+    for (size_t i = 0; i < other->len; i++) {
+        const struct run_outbox_entry *entry = &other->entries[i];
+        const size_t at = index_of(o, entry);
+        if (at == RUN_OUTBOX_MAX) {
+            continue; /* the entry may have been dropped to make room */
+        }
+        if (at == o->len) {
+            o->len++;
+        } else if (!is_later(entry, &o->entries[at])) {
+            continue;
+        }
+        o->entries[at] = *entry;
+        has_changed = true;
+    }
+    return has_changed;
 }
 
 const struct run_outbox_entry *run_find_pipeline_entry(const struct run *r)

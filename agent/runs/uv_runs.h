@@ -23,6 +23,8 @@ struct runs_above {
      * outbox: the call-backs and `after` jobs that are still to be delivered. */
     void (*store_end)(struct node *n, struct scope *scope, const struct run *run,
                       job_store_run_fn *fn, void *arg);
+    /* The stored outbox of this node's run has been merged with a former owner's. */
+    void (*reload_outbox)(struct node *n, struct ulid run);
     /* Adds a call-back to a document. url and secret ("": unsigned) are untrusted input. Returns 0
      * or -EINVAL (with an entry in `problems` and a message in e). */
     int (*add_callback)(struct node *n, struct job *job, const char *url, const char *secret,

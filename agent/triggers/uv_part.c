@@ -108,6 +108,7 @@ static const struct runs_above above = {
     .restart_step = triggers_after_restart_step,
     .replace_pipeline = cancel_overlapping_pipeline,
     .store_end = store_ended_run_with_outbox,
+    .reload_outbox = drop_and_reload_run_callbacks,
     .add_callback = callbacks_add_to_document,
     .is_output_taken = triggers_has_follower_reading_output,
 };

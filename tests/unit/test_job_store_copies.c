@@ -265,6 +265,23 @@ TEST(an_owner_yields_to_a_record_of_another_revision)
     unmake(f);
 }
 
+/* The disk is from a backup, and the run was retried with another revision since. */
+TEST(an_owner_does_not_restore_an_end_of_another_revision)
+{
+    struct fixture *f = make();
+    struct run r = new_run(f, "", T0);
+
+    r.owner = SELF;
+    assert_int_equal(accept_run(f, &r, ""), 0);
+    r.epoch = r.attempt = 2;
+    r.user_retries = 1;
+    r.revision++;
+    finish(&r, RUN_SUCCEEDED, T0 + 1);
+    assert_int_equal(receive(f, &r, NULL, true).said, JOB_REPLICA_DEMOTED);
+    assert_int_equal(get(f, r.id), -ENOENT);
+    unmake(f);
+}
+
 /* It learns first that another node owns the run now, and is then sent all of it: whoever takes the
  * run over again needs its payload. */
 TEST(who_gave_a_run_up_gets_its_payload)

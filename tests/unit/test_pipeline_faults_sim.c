@@ -245,6 +245,21 @@ SCENARIO(a_successor_that_has_missed_the_cancel_gets_it_from_another_replica)
     virtual_cluster_stop();
 }
 
+/* The successor adopts the root without the cancel, as if the other replica node were missing. */
+SCENARIO(a_cancel_in_the_former_owners_outbox_reaches_the_new_owner)
+{
+    begin_cluster(3, ONLY_ON("n0"), ONLY_ON("n0") AFTER_JOB(""));
+    const struct ulid root = start_step();
+    script_pass(1);
+    const size_t successor = script_host_of(script_record(0, root).replica_nodes[0]);
+    script_intercept(0, successor, "replicate", VIRTUAL_RESET);
+    assert_int_equal(cancel_pipeline(root), ANSWER_OK);
+    script_power_off(0);
+    script_take_over(successor, root);
+    assert_int_equal(await_end(successor, root), RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_step_that_reached_no_replica_does_not_run_beside_its_replacement)
 {
     begin_cluster(2, "", AFTER_JOB(""));

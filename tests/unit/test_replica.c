@@ -116,11 +116,47 @@ static void vary_run(struct rng *r, const struct run *like, struct run *ret)
         ret->state = other.state;
     }
     run_set_replica_nodes(ret, other.replica_nodes, other.replica_nodes_len);
+    if (below(r, 3) == 0) { /* adopted */
+        ret->epoch += (uint32_t)below(r, 3);
+    }
     ret->seq = below(r, 3);
     ret->cancel_asked = below(r, 3) == 0;
     ret->outbox.version = (uint32_t)below(r, 3);
-    ret->outbox.len = 1;
-    ret->outbox.entries[0].state = (uint8_t)below(r, 2);
+    ret->outbox.dropped = (uint16_t)below(r, 2);
+    ret->outbox.len = (uint16_t)below(r, 4);
+    const uint64_t first = below(r, 3);
+    for (size_t i = 0; i < ret->outbox.len; i++) {
+        const uint32_t place = (uint32_t)((first + i) % 3);
+        ret->outbox.entries[i] =
+            (struct run_outbox_entry){ .place = place,
+                                       .role = place == 0 ? RUN_ROLE_PIPELINE : RUN_ROLE_SINGLE,
+                                       .state = (uint8_t)below(r, 3),
+                                       .tries = (uint8_t)below(r, 3),
+                                       .status = (uint16_t)below(r, 2),
+                                       .reopenings = (uint16_t)below(r, 2),
+                                       .at_us = (int64_t)below(r, 2) };
+    }
+}
+
+/* The entries may be in any order. */
+static void assert_same_entries(const struct run_outbox *a, const struct run_outbox *b)
+{
+    assert_int_equal(a->len, b->len);
+    for (const struct run_outbox_entry *x = a->entries; x < a->entries + a->len; x++) {
+        const struct run_outbox_entry *y = b->entries;
+        while (y->place != x->place) {
+            assert_true(++y < b->entries + b->len);
+        }
+        assert_true(x->state == y->state && x->tries == y->tries && x->status == y->status &&
+                    x->reopenings == y->reopenings && x->at_us == y->at_us);
+    }
+}
+
+/* Does `between` discard an outbox that the other two records would merge? */
+static bool separates_ends(const struct run *low, const struct run *between, const struct run *high)
+{
+    return job_replica_is_same_end(low, high) && !job_replica_is_same_end(low, between) &&
+           (job_replica_cmp(between, low) > 0) == (job_replica_cmp(high, between) > 0);
 }
 
 static void assert_same_record(struct run a, struct run b)
@@ -128,7 +164,8 @@ static void assert_same_record(struct run a, struct run b)
     assert_int_equal(job_replica_cmp(&a, &b), 0);
     assert_int_equal(a.cancel_asked, b.cancel_asked);
     assert_int_equal(a.outbox.version, b.outbox.version);
-    assert_int_equal(a.outbox.entries[0].state, b.outbox.entries[0].state);
+    assert_int_equal(a.outbox.dropped, b.outbox.dropped);
+    assert_same_entries(&a.outbox, &b.outbox);
 }
 
 TEST(the_join_is_commutative_associative_and_idempotent)
@@ -145,7 +182,12 @@ TEST(the_join_is_commutative_associative_and_idempotent)
         struct run ab = join(a, &b);
         const struct run bc = join(b, &c);
         assert_same_record(ab, join(b, &a));
-        assert_same_record(join(ab, &c), join(a, &bc));
+        if (separates_ends(&a, &b, &c) || separates_ends(&b, &c, &a) ||
+            separates_ends(&c, &a, &b)) {
+            assert_same_record(join(join(join(ab, &c), &a), &b), join(join(join(a, &bc), &b), &c));
+        } else {
+            assert_same_record(join(ab, &c), join(a, &bc));
+        }
         assert_same_record(join(a, &a), a);
         const struct job_replica_joined again = job_replica_join(&ab, &b);
         assert_false(again.has_new_body || again.has_gained);
@@ -270,6 +312,70 @@ TEST(a_replica_takes_a_newer_outbox)
     const struct run taken = join(open, &done);
     const struct run kept = join(done, &open);
     assert_false(run_has_open_outbox(&taken) || run_has_open_outbox(&kept));
+}
+
+static struct run adopt_end(struct run ended)
+{
+    ended.epoch++;
+    ended.owner++;
+    return ended;
+}
+
+TEST(two_owners_outboxes_of_one_end_are_merged_per_entry)
+{
+    struct run former = record_of(0, 1, RUN_SUCCEEDED);
+    struct run_outbox_entry pipeline = { .role = RUN_ROLE_PIPELINE };
+    struct run_outbox_entry callback = run_outbox_entry_of(&former, RUN_OUTBOX_CALLBACK, 0);
+
+    assert_true(run_outbox_add(&former.outbox, &pipeline));
+    assert_true(run_outbox_add(&former.outbox, &callback));
+    struct run adopted = adopt_end(former);
+    pipeline.cancel_scope = 1;
+    callback.state = RUN_OUTBOX_DELIVERED;
+    assert_true(run_outbox_mark(&former.outbox, &pipeline));
+    assert_true(run_outbox_mark(&adopted.outbox, &callback));
+    assert_true(job_replica_join(&adopted, &former).has_new_entries);
+    assert_int_equal(adopted.outbox.entries[0].cancel_scope, 1);
+    assert_int_equal(adopted.outbox.entries[1].state, RUN_OUTBOX_DELIVERED);
+
+    pipeline.cancel_scope = 0; /* a retry takes the cancel back */
+    assert_true(run_outbox_mark(&adopted.outbox, &pipeline));
+    assert_false(job_replica_join(&adopted, &former).has_gained);
+}
+
+TEST(a_reopened_entry_wins_over_its_finished_form)
+{
+    struct run done = record_of(0, 1, RUN_SUCCEEDED);
+    struct run_outbox_entry entry = { .state = RUN_OUTBOX_DELIVERED };
+
+    assert_true(run_outbox_add(&done.outbox, &entry));
+    struct run reopened = done;
+    entry.state = RUN_OUTBOX_WAITING;
+    assert_true(run_outbox_mark(&reopened.outbox, &entry));
+    const struct run joined = join(adopt_end(done), &reopened);
+    assert_true(run_has_open_outbox(&joined));
+}
+
+TEST(a_losing_end_triggers_nothing)
+{
+    struct run failed = record_of(0, 1, RUN_FAILED);
+    const struct run_outbox_entry entry = run_outbox_entry_of(&failed, RUN_OUTBOX_CALLBACK, 0);
+
+    assert_true(run_outbox_add(&failed.outbox, &entry));
+    assert_int_equal(join(record_of(0, 2, RUN_SUCCEEDED), &failed).outbox.len, 0);
+}
+
+TEST(a_dropped_entry_does_not_come_back)
+{
+    struct run now = record_of(0, 1, RUN_FAILED);
+    struct run before = now;
+
+    for (uint32_t place = 0; place <= RUN_OUTBOX_MAX; place++) {
+        before = now;
+        assert_true(run_outbox_add(&now.outbox, &(struct run_outbox_entry){ .place = place }));
+    }
+    assert_false(job_replica_join(&before, &now).has_new_entries);
+    assert_same_entries(&before.outbox, &now.outbox);
 }
 
 TEST(what_comes_never_undoes_what_stands)

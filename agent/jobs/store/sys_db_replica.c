@@ -165,7 +165,7 @@ static int replace_replica(struct job_db *db, const struct run *have, struct job
 }
 
 /* An owner sends no `seq` while it or this node has release 0.6.0. Its request then counts as the
- * latest. */
+ * latest, and its outbox is taken whole, because that release does not count reopenings. */
 static struct job_replica_joined join_incoming(struct run *have, const struct job_replica *v)
 {
     if (v->run.seq != 0 || v->is_forwarded) {
@@ -173,6 +173,15 @@ static struct job_replica_joined join_incoming(struct run *have, const struct jo
     }
     struct run latest = v->run;
     latest.seq = UINT64_MAX;
+    const bool is_outbox_late =
+        job_replica_is_same_stage(have, &latest) && latest.outbox.version < have->outbox.version;
+    if (job_replica_cmp(&latest, have) > 0) {
+        if (is_outbox_late) {
+            latest.outbox.len = 0;
+        } else {
+            have->outbox = latest.outbox;
+        }
+    }
     const struct job_replica_joined joined = job_replica_join(have, &latest);
     if (joined.has_new_body) {
         have->seq = 0;
@@ -221,6 +230,16 @@ static enum job_replica_said choose_answer(const struct job_replica *v, const st
     return JOB_REPLICA_KEPT;
 }
 
+/* For a forwarded record that wins with another document. Nobody sends that document, and this node
+ * must not go on as the owner. So it keeps nothing of the run. */
+static int delete_own_run(struct job_db *db, const struct ulid *id)
+{
+    const struct job_store_gone gone = { .id = *id };
+    const int r = job_db_delete_run(db, id);
+
+    return r != 0 ? r : job_db_delete_belongings(db, &gone, 1);
+}
+
 /* Merges the incoming record into `have`, which is this node's own run or a replica. */
 static int merge(struct job_db *db, struct job_replica *v, const struct run *have, bool own)
 {
@@ -243,16 +262,13 @@ static int merge(struct job_db *db, struct job_replica *v, const struct run *hav
     v->doubled_state = loser->state;
     v->owner_lacks_cancel =
         is_written && !run_is_ended(&joined) && joined.cancel_asked && !winner->cancel_asked;
+    v->has_joined_outbox = is_written && run_is_ended(&joined) && how.has_new_entries;
     v->has_other_payload = how.has_new_body && run_has_other_payload(have, &v->run);
     if (v->has_other_payload && (r = drop_payload(db, &have->id)) != 0) {
         return r;
     }
     if (how.has_new_body && has_other_document && !v->full) {
-        /* Nobody sends the document of a forwarded record, and this node must not go on as the
-         * owner. So it keeps nothing of the run. */
-        const struct job_store_gone gone = { .id = have->id };
-        r = job_db_delete_run(db, &have->id);
-        return r != 0 ? r : job_db_delete_belongings(db, &gone, 1);
+        return delete_own_run(db, &have->id);
     }
     if (is_written) {
         r = store_join(db, v, have, own, &joined, how.has_new_body && !how.has_gained);
@@ -300,7 +316,7 @@ static int merge_beside_replica(struct job_db *db, struct job_replica *v, const 
 
 /* Merges an ended record that a replica node sent back into this node's own, and sets v->restored
  * if the store has that end afterwards. This happens when the node's disk was restored from a
- * backup made before the run ended. */
+ * backup made before the run ended, and when a former owner's outbox has added something. */
 static int restore_end(struct job_db *db, struct job_replica *v)
 {
     struct run have;
@@ -321,6 +337,15 @@ static int restore_end(struct job_db *db, struct job_replica *v)
     if (!job_replica_is_same_end(&joined, &v->run)) {
         return 0;
     }
+    if (how.has_new_body && run_has_other_document(&have, &v->run)) {
+        /* A replica node adopts the run, because this node has a new disk. */
+        v->said = JOB_REPLICA_DEMOTED;
+        v->stands = have;
+        v->has_other_payload = run_has_other_payload(&have, &v->run);
+        return delete_own_run(db, &have.id);
+    }
+    v->has_joined_outbox = how.has_new_entries;
+    joined.outbox.version += how.has_new_entries;
     if (have.epoch == joined.epoch && have.attempt > joined.attempt) {
         r = job_db_put_earlier_end(db, &joined);
     } else if (how.has_new_body || how.has_gained) {
@@ -371,6 +396,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
     v->has_other_payload = false;
     v->dropped = false;
     v->owner_lacks_cancel = false;
+    v->has_joined_outbox = false;
     v->former = 0;
     if (v->own && (r != 0 || !run_is_ended(&v->run))) {
         v->said = JOB_REPLICA_KEPT;

@@ -103,6 +103,9 @@ bool runs_is_adopting_run(const struct node *n, struct ulid id);
  * that record, *stands; for runs_give_up_ownership() the store already has it. */
 void runs_yield_to_record(struct node *n, const struct run *stands);
 void runs_give_up_ownership(struct node *n, const struct job_replica *v);
+/* Call when job_store_replicate() has stored v. Gives the run up if it has lost, and passes on what
+ * the losing record has added. */
+void runs_act_on_merged_record(struct node *n, const struct job_replica *v);
 /* Call before another node's record of a run is stored. If this node keeps the run, it stores a
  * record that wins over `come`. */
 void runs_reclaim_if_running(struct node *n, const struct run *come);

@@ -117,9 +117,6 @@ static void on_replicas_stored(void *arg, int status)
     }
     for (size_t i = 0; status == 0 && i < x->job->copies.n; i++) {
         const struct job_replica *v = &x->job->copies.v[i];
-        if (v->doubled) {
-            runs_note_merged_end(n, v);
-        }
         if (v->former != 0 && (v->run.state == RUN_QUEUED || v->run.attempt > v->stands.attempt)) {
             /* The new owner's replica may have been too old to have this attempt's start. */
             runs_count_adopted_run_in_rate_limits(n, &v->stands, true);
@@ -129,17 +126,12 @@ static void on_replicas_stored(void *arg, int status)
             runs_replication_send_record(n, &v->run, v->former);
             n->replicas->changed = n->replicas->changed || v->has_large_files;
         }
-        if (v->said == JOB_REPLICA_DEMOTED ||
-            (v->restored && runs_is_ended_run_still_in_queue(n, &v->run))) {
-            runs_give_up_ownership(n, v);
-        } else if (v->said == JOB_REPLICA_REFUSED) {
-            apply_cancel_from_peer_record(n, v);
-            send_final_record_to_owner(n, v, x->from);
-        } else if (v->own) {
+        runs_act_on_merged_record(n, v);
+        if (v->said == JOB_REPLICA_REFUSED || v->own) {
             apply_cancel_from_peer_record(n, v);
         }
-        if (v->owner_lacks_cancel) {
-            runs_send_cancel_to_owner(n, v->said == JOB_REPLICA_REFUSED ? &v->stands : &v->run);
+        if (v->said == JOB_REPLICA_REFUSED) {
+            send_final_record_to_owner(n, v, x->from);
         }
         if (v->dropped && run_is_ended(&v->run)) {
             log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));

@@ -199,6 +199,36 @@ void runs_reclaim_if_running(struct node *n, const struct run *come)
     runs_announce_adoption(n, &own, come);
 }
 
+static void pass_on_joined_outbox(void *arg, int status, const struct run *run, bool own)
+{
+    struct node *n = arg;
+
+    if (status == 0 && own) {
+        CODE_PROBE(failover_outbox_of_former_owner);
+        runs_replicate_changed_outbox(n, run, false);
+        n->runs->above->reload_outbox(n, run->id);
+    } else if (status == 0 && run_owner(run) != n->id32) {
+        runs_replication_send_record(n, run, run_owner(run));
+    }
+}
+
+void runs_act_on_merged_record(struct node *n, const struct job_replica *v)
+{
+    if (v->doubled) {
+        runs_note_merged_end(n, v);
+    }
+    if (v->said == JOB_REPLICA_DEMOTED ||
+        (v->restored && runs_is_ended_run_still_in_queue(n, &v->run))) {
+        runs_give_up_ownership(n, v);
+    }
+    if (v->owner_lacks_cancel) {
+        runs_send_cancel_to_owner(n, v->said == JOB_REPLICA_REFUSED ? &v->stands : &v->run);
+    }
+    if (v->has_joined_outbox) {
+        base_asked(job_store_get_known(n->store, &n->scope, v->run.id, pass_on_joined_outbox, n));
+    }
+}
+
 struct yielding {
     struct node *node;
     struct buf record;
@@ -215,17 +245,11 @@ static void on_ownership_loss_stored(void *arg, int status)
     struct yielding *y = arg;
     struct node *n = y->node;
 
-    if (status == 0 && y->v.doubled) {
-        runs_note_merged_end(n, &y->v);
+    if (status == 0 && !y->v.gone && !y->v.own && y->v.said == JOB_REPLICA_KEPT) {
+        runs_give_up_ownership(n, &y->v); /* the store had given the run up before */
     }
-    const bool stands = y->v.own
-                            ? y->v.restored && runs_is_ended_run_still_in_queue(n, &y->v.run)
-                            : y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT;
-    if (status == 0 && !y->v.gone && stands) {
-        runs_give_up_ownership(n, &y->v);
-    }
-    if (status == 0 && y->v.owner_lacks_cancel) {
-        runs_send_cancel_to_owner(n, y->v.said == JOB_REPLICA_REFUSED ? &y->v.stands : &y->v.run);
+    if (status == 0) {
+        runs_act_on_merged_record(n, &y->v);
     }
     struct runs_replication *c = runs_replication_find(n, y->v.run.id);
     if (c != NULL) {

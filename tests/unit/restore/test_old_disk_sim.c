@@ -441,3 +441,29 @@ SCENARIO(a_new_disk_says_nothing_although_its_nodes_clock_is_behind)
     assert_false(roster_has_newer_disk(n, n->id32, script_accept(1, "").id));
     virtual_cluster_stop();
 }
+
+static void ignore_answer(void *arg, const struct answer_error *error, const struct run *run,
+                          bool replayed)
+{
+}
+
+SCENARIO(an_end_of_another_revision_comes_back_with_its_document)
+{
+    struct script_answer answer = { .came = false };
+
+    begin_cluster(2, 2, "");
+    const struct ulid id = script_accept_delayed(0, 600).id;
+    take_snapshot(0);
+    script_cancel(0, id, &answer);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_CANCELLED);
+    script_apply(0, ",\"concurrency\":3");
+    (void)virtual_be(&virtual_hosts[0]);
+    runs_retry(virtual_hosts[0].node, CALLER_NODE, id, true, ignore_answer, NULL);
+    await_success(1, id);
+    script_pass(15);
+    start_from_snapshot(0, virtual_snapshot_revert);
+    SCRIPT_AWAIT(script_owns_run(1, id) && script_record(0, id).state == RUN_SUCCEEDED);
+    assert_int_equal(script_record(0, id).revision, 2);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
