@@ -380,9 +380,8 @@ static void host_make(uint32_t i)
     rng_init(&h->rng, rng_u64(virtual_rng()));
     uint64_t off_us = all.opt.seed % 3 == 0 ? 15000000 : 200000; /* some clusters' clocks are bad */
     h->wall_off_us = (int64_t)virtual_between(0, 2 * off_us) - (int64_t)off_us;
-    const char *skew_s = getenv("CLOCK_SKEW");
-    if (skew_s != NULL) {
-        h->wall_off_us = strtoll(skew_s, NULL, 10) * (i % 2 == 0 ? 500000 : -500000);
+    if (virtual_get_clock_skew_us() != 0) {
+        h->wall_off_us = (int64_t)virtual_get_clock_skew_us() / (i % 2 == 0 ? 2 : -2);
     }
     list_init(&h->asked);
     list_init(&h->boxes);
@@ -432,4 +431,11 @@ void virtual_cluster_stop(void)
     all.seats = mem_free(all.seats);
     virtual_hosts = mem_free(virtual_hosts);
     INSIST(sys_remove_tree(AT_FDCWD, all.dir, NULL) == 0);
+}
+
+uint64_t virtual_get_clock_skew_us(void)
+{
+    const char *seconds = getenv("CLOCK_SKEW");
+
+    return seconds != NULL ? strtoull(seconds, NULL, 10) * 1000000 : 0;
 }

@@ -48,4 +48,7 @@ bool virtual_node_sees(const struct virtual_host *h, const struct virtual_host *
 /* Ends the program when a check fails, naming the seed. */
 void virtual_check(bool good, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
 
+/* Returns how far apart CLOCK_SKEW in the environment sets the hosts' clocks; 0 without it. */
+uint64_t virtual_get_clock_skew_us(void);
+
 #endif

@@ -79,14 +79,22 @@ bool duties_can_ask(const struct virtual_host *h)
 
 /* ---- executions ---- */
 
+/* Returns by how much something may seem to start early. */
+static uint64_t get_slack_us(void)
+{
+    return SLACK_US + virtual_get_clock_skew_us();
+}
+
 static void check_firing(const struct virtual_execution *x, unsigned job)
 {
     const uint64_t withdrawn_us = all.jobs[job].withdrawn_us;
 
-    virtual_check(withdrawn_us == 0 || x->planned_us < virtual_wall_us(withdrawn_us + SLACK_US),
+    virtual_check(withdrawn_us == 0 ||
+                      x->planned_us < virtual_wall_us(withdrawn_us + get_slack_us()),
                   "%s fires, and runs on %s, although it is %s", x->argument, x->host->name,
                   job % 2 == 0 ? "paused" : "deleted");
-    virtual_check(duties_excuses.timing || x->planned_us < virtual_wall_us(x->began_us + SLACK_US),
+    virtual_check(duties_excuses.timing ||
+                      x->planned_us < virtual_wall_us(x->began_us + get_slack_us()),
                   "%s fires early, and runs on %s", x->argument, x->host->name);
     for (size_t i = 0; i < all.firings_len && !duties_excuses.timing && !duties_excuses.split;
          i++) {
@@ -105,7 +113,7 @@ static unsigned check_execution(const struct virtual_execution *x, struct duty *
 {
     virtual_check(d->withdrawn == NULL, "%s is executed on %s, although it %s", name_run(d),
                   x->host->name, d->withdrawn != NULL ? d->withdrawn : "");
-    virtual_check(duties_excuses.timing || x->began_us + SLACK_US >= d->earliest_us,
+    virtual_check(duties_excuses.timing || x->began_us + get_slack_us() >= d->earliest_us,
                   "%s starts on %s before its delay is over", name_run(d), x->host->name);
     virtual_check(d->job >= PLAIN || x->began_us >= all.jobs[d->job].ended_us,
                   "%s exceeds the job's concurrency on %s", name_run(d), x->host->name);
@@ -562,7 +570,8 @@ void duties_start(uint32_t members)
     all.members = members;
     duties_excuses = (struct duties_excuses){ .hosts = 0 };
     all.excused_us = virtual_now_us();
-    all.patience_us = (h->node->settings.cluster.lease_ms + DUTIES_MARGIN_S * 1000ULL) * 1000;
+    all.patience_us = (h->node->settings.cluster.lease_ms + DUTIES_MARGIN_S * 1000ULL) * 1000 +
+                      virtual_get_clock_skew_us();
     for (unsigned job = 0, kind = 0; job < JOBS; job++) {
         all.jobs[job].ended_us = virtual_now_us();
         kind += job == kinds[kind].end ? 1 : 0;

@@ -779,11 +779,14 @@ static void die_with_callbacks(struct virtual_host *h)
     const uint32_t len = fleet.runs_len;
     power_off(h);
     fleet.n->died++;
+    const uint64_t due_us = fleet.loss_us + virtual_get_clock_skew_us();
     for (uint32_t i = 0; i < len; i++) {
         while (awaits_callback(&fleet.runs[i]) && fleet.runs[i].ended_us <= fleet.loss_us) {
             pass_seconds(1);
-            check_wait(fleet.loss_us, &fleet.n->callback_max_us, "the call-back of run",
-                       name_of(&fleet.runs[i]));
+            if (virtual_now_us() > due_us) {
+                check_wait(due_us, &fleet.n->callback_max_us, "the call-back of run",
+                           name_of(&fleet.runs[i]));
+            }
         }
     }
 }
@@ -936,7 +939,7 @@ static void play_world(uint64_t seed, bool churns, struct virtual_fleet_counts *
     virtual_box_ended = count_interruption;
     virtual_receive = on_callback;
     virtual_cluster_start(&cluster);
-    for (uint32_t i = 0; churns && i < HOSTS; i++) {
+    for (uint32_t i = 0; churns && virtual_get_clock_skew_us() == 0 && i < HOSTS; i++) {
         virtual_hosts[i].wall_off_us = 0; /* a call-back is due by its former owner's clock */
     }
     const uint64_t began_us = virtual_now_us();

@@ -579,7 +579,7 @@ void sick_begin(uint64_t seed, uint32_t nodes)
         virtual_play_log("sick");
     }
     virtual_cluster_start(&cluster);
-    for (uint32_t i = 0; i < virtual_hosts_len; i++) {
+    for (uint32_t i = 0; virtual_get_clock_skew_us() == 0 && i < virtual_hosts_len; i++) {
         virtual_hosts[i].wall_off_us %= SECOND_US / 5;
     }
     for (uint32_t i = 0; i < nodes; i++) {
