@@ -103,8 +103,9 @@ enum job_replica_said {
 /* A run's record that another node sent for replication, and the result of storing it. */
 struct job_replica {
     struct run run;
-    struct str record; /* `run` as text, from run_to_record() */
-    bool full;         /* the message included `spec` and `payload` */
+    /* `run` as text, from run_to_record(). It may be empty unless `full` is set. */
+    struct str record;
+    bool full; /* the message included `spec` and `payload` */
     /* The record is a copy that may be old: it has not come in a request of its owner. */
     bool is_forwarded;
     /* The record names this node as the owner. `said` is then JOB_REPLICA_KEPT and nothing changes,

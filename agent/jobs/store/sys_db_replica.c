@@ -198,7 +198,7 @@ static int store_join(struct job_db *db, struct job_replica *v, const struct run
     struct job_replica next = *v;
     int r = 0;
 
-    if (!is_as_sent) {
+    if (!is_as_sent || v->record.n == 0) {
         next.run = *joined;
         r = job_db_record(joined, &text);
         next.record = buf_str(&text);

@@ -10,7 +10,7 @@
  */
 #include "agent/runs/accepting/uv_request.h"
 
-enum { TICK_MS = 2, TICK_MAX_MS = 64, CONFIRM_MS = 1000, STORE_MS = 5000, RECORD_MAX = 64 * 1024 };
+enum { TICK_MS = 2, TICK_MAX_MS = 64, CONFIRM_MS = 1000, STORE_MS = 5000 };
 
 /* ---- the owner is here ---- */
 
@@ -95,7 +95,6 @@ struct orphans {
     struct scope_timer timer;
     uint64_t until_ms; /* deadline for waiting until the runs' ends are stored */
     bool any_replica;
-    struct buf records;
     size_t len;
     struct job_replica v[];
 };
@@ -104,11 +103,6 @@ bool runs_is_orphaned_replica(const struct node *n, const struct run *replica)
 {
     return !run_is_ended(replica) && run_owner(replica) != n->id32 &&
            member_find_live_by_id(n, run_owner(replica)) == NULL;
-}
-
-static void free_orphan_records(void *p)
-{
-    buf_release(&((struct orphans *)p)->records);
 }
 
 /* Waits until this node has taken the cancelled runs over, then calls x->fn with their count. A run
@@ -177,27 +171,14 @@ static void on_cancels_stored(void *arg, int status)
 void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *const *replicas,
                          size_t len, bool any_replica, runs_orphans_fn *fn, void *arg)
 {
-    struct orphans *x = scope_open(scope, sizeof *x + len * sizeof x->v[0], free_orphan_records);
-    struct json_w w;
+    struct orphans *x = scope_open(scope, sizeof *x + len * sizeof x->v[0], NULL);
 
     *x =
         (struct orphans){ .node = n, .fn = fn, .arg = arg, .any_replica = any_replica, .len = len };
-    buf_init(&x->records, len * RECORD_MAX);
     for (size_t i = 0; i < len; i++) {
-        const size_t before = x->records.len;
         x->v[i].run = *replicas[i];
         x->v[i].run.cancel_asked = 1;
         x->v[i].is_forwarded = true;
-        json_w_init(&w, &x->records, false);
-        run_to_record(&w, &x->v[i].run);
-        x->v[i].record.n = x->records.len - before;
-    }
-    INSIST(buf_error(&x->records) == 0);
-    /* Point each entry at its record only now: the buffer could move while it grew. */
-    const char *at = buf_cstr(&x->records);
-    for (size_t i = 0; i < len; i++) {
-        x->v[i].record.p = at;
-        at += x->v[i].record.n;
     }
     base_asked(job_store_replicate(n->store, scope_of(x), x->v, len, on_cancels_stored, x));
 }

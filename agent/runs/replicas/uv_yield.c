@@ -231,14 +231,8 @@ void runs_act_on_merged_record(struct node *n, const struct job_replica *v)
 
 struct yielding {
     struct node *node;
-    struct buf record;
     struct job_replica v;
 };
-
-static void free_winning_record(void *p)
-{
-    buf_release(&((struct yielding *)p)->record);
-}
 
 static void on_ownership_loss_stored(void *arg, int status)
 {
@@ -261,8 +255,7 @@ static void on_ownership_loss_stored(void *arg, int status)
 
 void runs_yield_to_record(struct node *n, const struct run *stands)
 {
-    struct yielding *y = scope_open(&n->scope, sizeof(*y), free_winning_record);
-    struct json_w w;
+    struct yielding *y = scope_open(&n->scope, sizeof(*y), NULL);
 
     runs_reclaim_if_running(n, stands);
     y->node = n;
@@ -271,16 +264,12 @@ void runs_yield_to_record(struct node *n, const struct run *stands)
     y->v.own = run_owner(stands) == n->id32;
     y->v.has_large_files = runs_has_large_files(n, stands);
     n->replicas->yielding++;
-    buf_init(&y->record, 64 * 1024);
-    json_w_init(&w, &y->record, false);
-    run_to_record(&w, stands);
-    y->v.record = buf_str(&y->record);
     base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y));
 }
 
 void runs_delete_replica(struct node *n, struct ulid id)
 {
-    struct yielding *y = scope_open(&n->scope, sizeof(*y), free_winning_record);
+    struct yielding *y = scope_open(&n->scope, sizeof(*y), NULL);
     char name[ULID_TEXT_CAP];
 
     y->node = n;
