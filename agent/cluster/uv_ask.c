@@ -118,6 +118,12 @@ static void send_own_call(struct addressee *a, const struct member *m)
     }
 }
 
+static bool may_ask_member(const struct asking *x, const struct member *m)
+{
+    return member_takes_requests(m) ||
+           (x->question.asks_missing_node != NULL && x->question.asks_missing_node(x->arg, m->id));
+}
+
 static void ask_node(struct addressee *a)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
@@ -125,7 +131,7 @@ static void ask_node(struct addressee *a)
     const struct cluster_question *q = &x->question;
     const struct member *m = member_find(x->node, str_of(a->name));
 
-    if (m == NULL || !member_takes_requests(m)) {
+    if (m == NULL || !may_ask_member(x, m)) {
         struct cluster_reply reply = make_reply(a, CLUSTER_MISSING);
         deliver_reply(a, &reply);
     } else if (q->create_call != NULL) {
@@ -144,7 +150,9 @@ static void ask_next_nodes(struct asking *x)
     }
     if (x->in_flight == 0 && !scope_ended(scope_of(x))) {
         (void)scope_end(scope_of(x));
-        x->question.on_done(x->arg, &x->tally);
+        if (x->question.on_done != NULL) {
+            x->question.on_done(x->arg, &x->tally);
+        }
     }
 }
 

@@ -47,7 +47,9 @@ struct cluster_question {
     /* Is called once for each node, and for each follow-up; may be NULL. Returning false for an
      * answer that cannot be used counts the member as silent. */
     bool (*on_reply)(void *arg, const struct cluster_reply *reply);
-    void (*on_done)(void *arg, const struct cluster_tally *tally);
+    void (*on_done)(void *arg, const struct cluster_tally *tally); /* may be NULL */
+    /* Returns true for a missing node that is to be asked all the same; may be NULL. */
+    bool (*asks_missing_node)(void *arg, uint32_t id);
     /* For a request with its own method, headers and limits, instead of `target`, `deadline_ms`
      * and write_request(). Returns the unsent call, or NULL to leave that member out. Such requests
      * are all sent at once, have no follow-ups, and their failure puts no member under suspicion.

@@ -10,11 +10,14 @@
  * that has evicted one, until that node has room again; a request without runs asks for that.
  */
 #include "agent/base/problem.h"
+#include "agent/cluster/uv_ask.h"
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/backoff.h"
 #include "common/code_probe.h"
 #include "common/sys/sys.h"
+
+#define TARGET "/v1/peer/evicted"
 
 enum {
     PAUSE_MS = 1000, /* between two passes over the store's notes */
@@ -35,19 +38,6 @@ struct runs_evictions {
     uint64_t unreported;
     struct job_evictions page;
 };
-
-static void post_evictions(struct node *n, struct scope *scope, const char *peer,
-                           const struct ulid *ids, size_t len, peer_call_fn *fn, void *arg)
-{
-    AUTO_BUF struct buf body = BUF_INIT(BODY_MAX);
-    struct peer_about runs[JOB_EVICTIONS_MAX];
-
-    for (size_t i = 0; i < len; i++) {
-        runs[i] = (struct peer_about){ .id = ids[i] };
-    }
-    peer_write_attempt_list(&body, runs, len);
-    (void)peer_post(n, scope, peer, "/v1/peer/evicted", &body, ANSWER_MS, fn, arg);
-}
 
 /* ---- telling the other nodes ---- */
 
@@ -105,6 +95,18 @@ static void on_notes_sent(void *arg, const struct peer_call_end *end)
     }
 }
 
+static void send_notes(struct runs_evictions *x, const struct member *m)
+{
+    AUTO_BUF struct buf body = BUF_INIT(BODY_MAX);
+    struct peer_about runs[JOB_EVICTIONS_MAX];
+
+    for (size_t i = 0; i < x->page.len; i++) {
+        runs[i] = (struct peer_about){ .id = x->page.v[i] };
+    }
+    peer_write_attempt_list(&body, runs, x->page.len);
+    (void)peer_post(x->node, &x->node->scope, m->name, TARGET, &body, ANSWER_MS, on_notes_sent, x);
+}
+
 static void on_unreported_counted(void *arg, int status)
 {
     struct runs_evictions *x = arg;
@@ -135,43 +137,32 @@ static void on_notes_read(void *arg, int status)
     } else if (m == NULL || member_has_older_release(m, PROTOCOL_0_7)) {
         read_notes_of_next_node(x); /* the node hears of them after its return or upgrade */
     } else {
-        post_evictions(x->node, &x->node->scope, m->name, x->page.v, x->page.len, on_notes_sent, x);
+        send_notes(x, m);
     }
 }
 
 /* ---- nodes without room ---- */
 
-struct room_question {
-    struct node *node;
-    uint32_t peer;
-};
+static bool write_room_request(void *arg, const struct member *m, struct buf *body)
+{
+    peer_write_attempt_list(body, NULL, 0);
+    return runs_get_contact(arg, m->id)->evicted_bytes != 0;
+}
 
-static void on_room_reported(void *arg, const struct peer_call_end *end)
+static bool read_room(void *arg, const struct cluster_reply *reply)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    struct room_question *x = arg;
-    struct runs_contact *c = runs_get_contact(x->node, x->peer);
+    struct node *n = arg;
+    struct runs_contact *c = runs_get_contact(n, reply->id);
 
-    if (end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
+    if (reply->kind == CLUSTER_ANSWERED &&
+        json_parse(reply->text.p, reply->text.n, NULL, &doc, NULL) == 0 &&
         json_count(json_root(doc), "room_bytes") >= c->evicted_bytes) {
         CODE_PROBE(replica_node_has_room_again);
         c->evicted_bytes = 0;
-        x->node->replicas->changed = true;
+        n->replicas->changed = true;
     }
-    (void)scope_end(scope_of(x));
-}
-
-static void ask_for_room(struct node *n)
-{
-    LIST_EACH (pos, &n->replicas->contacts.list) {
-        const struct runs_contact *c = LIST_ITEM(pos, struct runs_contact, link);
-        const struct member *m = c->evicted_bytes != 0 ? member_find_live_by_id(n, c->id) : NULL;
-        if (m != NULL) {
-            struct room_question *x = scope_open(&n->scope, sizeof *x, NULL);
-            *x = (struct room_question){ n, c->id };
-            post_evictions(n, scope_of(x), m->name, NULL, 0, on_room_reported, x);
-        }
-    }
+    return true;
 }
 
 void runs_report_nodes_without_room(struct node *n, const struct problem_sink *sink)
@@ -262,6 +253,9 @@ void runs_serve_evictions(struct node *n, struct query *q, struct str from, stru
 
 void runs_evictions_tick(struct node *n)
 {
+    static const struct cluster_question room = { TARGET, ANSWER_MS,
+                                                  .write_request = write_room_request,
+                                                  .on_reply = read_room };
     struct runs_evictions *x = n->replicas->evictions;
     const uint64_t now = loop_now_ms(n->loop);
 
@@ -279,7 +273,7 @@ void runs_evictions_tick(struct node *n)
     }
     if (now >= x->room_ms) {
         x->room_ms = now + ROOM_MS;
-        ask_for_room(n);
+        cluster_ask_nodes(n, &n->scope, &room, n);
     }
 }
 

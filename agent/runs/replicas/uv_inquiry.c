@@ -14,8 +14,6 @@
 #include "common/code_probe.h"
 #include "common/insist.h"
 
-#define RECORDS_TARGET "/v1/peer/copies"
-
 enum { RECORDS_MS = 3000, ATTEMPTS_MS = 1000, ONLY_MS = 30 * 1000 };
 
 /* ---- asking about certain runs ---- */
@@ -69,6 +67,19 @@ static void apply_refusal(struct node *n, struct inquiry *q, uint32_t from,
     }
 }
 
+/* Is that missing node an owner that may have refused one of the runs? */
+static bool may_have_refused_run(void *arg, uint32_t id)
+{
+    const struct part *p = arg;
+
+    for (size_t i = 0; p->kind == INQUIRY_RECORD && i < p->len; i++) {
+        if (p->v[i]->owner == id && inquiry_may_be_refused(p->v[i])) {
+            return runs_get_contact(p->asking->node, id)->core.has_sent_late_records;
+        }
+    }
+    return false;
+}
+
 static bool read_reply(void *arg, const struct cluster_reply *reply)
 {
     const struct part *p = arg;
@@ -77,6 +88,10 @@ static bool read_reply(void *arg, const struct cluster_reply *reply)
     size_t len = 0;
 
     if (reply->kind == CLUSTER_MISSING) {
+        if (may_have_refused_run(arg, reply->id)) {
+            /* The failover of its other runs does not wait for it again. */
+            runs_get_contact(n, reply->id)->core.has_sent_late_records = false;
+        }
         return false;
     }
     if (reply->kind == CLUSTER_SILENT ||
@@ -85,20 +100,15 @@ static bool read_reply(void *arg, const struct cluster_reply *reply)
         add_silence(p, contact_note_silence(c, loop_now_ms(n->loop)));
         return false;
     }
+    /* Of such an owner's answer, only the refusals count while it is missing. */
+    const bool counts =
+        member_find_live_by_id(n, reply->id) != NULL || !may_have_refused_run(arg, reply->id);
     for (size_t i = 0; i < len; i++) {
         inquiry_add_answer(p->v[i], p->kind, reply->id,
-                           said[i].known && ulid_eq(said[i].id, p->v[i]->about.id));
+                           counts && said[i].known && ulid_eq(said[i].id, p->v[i]->about.id));
         apply_refusal(n, p->v[i], reply->id, &said[i]);
     }
-    return true;
-}
-
-static void finish_if_last_request(struct asking *x)
-{
-    if (--x->pending == 0) {
-        (void)scope_end(scope_of(x));
-        x->fn(x->arg);
-    }
+    return counts;
 }
 
 static void finish_part(void *arg, const struct cluster_tally *tally)
@@ -109,58 +119,9 @@ static void finish_part(void *arg, const struct cluster_tally *tally)
     if (x->only != 0 && tally->answered == 0) {
         add_silence(p, OWNERSHIP_NEW_SILENCE);
     }
-    finish_if_last_request(x);
-}
-
-struct absent_owner {
-    const struct part *part;
-    uint32_t id;
-};
-
-static void on_absent_owner_response(void *arg, const struct peer_call_end *end)
-{
-    const struct absent_owner *owner = arg;
-    const struct part *p = owner->part;
-    struct node *n = p->asking->node;
-    struct peer_about said[PEER_MSG_CHECK_MAX];
-    size_t len = 0;
-
-    if (end->rc == 0 && peer_parse_attempt_list(end->text, said, p->len, &len, NULL) == 0) {
-        for (size_t i = 0; i < len; i++) {
-            apply_refusal(n, p->v[i], owner->id, &said[i]);
-        }
-    } else {
-        /* The failover of its other runs does not wait for it again. */
-        runs_get_contact(n, owner->id)->core.has_sent_late_records = false;
-    }
-    finish_if_last_request(p->asking);
-}
-
-/* Sends the question to the owners that cluster_ask_nodes() leaves out, if they may have refused
- * one of the runs. Only refusals count in their answers. */
-static void ask_absent_owners(struct part *p)
-{
-    struct asking *x = p->asking;
-    uint32_t asked[PEER_MSG_CHECK_MAX];
-    size_t asked_len = 0;
-
-    for (size_t i = 0; i < p->len; i++) {
-        AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-        const uint32_t id = p->v[i]->owner;
-        const char *name = member_get_name(x->node, id);
-        const struct member *m = name != NULL ? member_find(x->node, str_of(name)) : NULL;
-        if (m == NULL || member_takes_requests(m) || !inquiry_may_be_refused(p->v[i]) ||
-            !runs_get_contact(x->node, id)->core.has_sent_late_records ||
-            runs_id_list_contains(asked, asked_len, id)) {
-            continue;
-        }
-        struct absent_owner *owner = scope_alloc(scope_of(x), sizeof *owner, NULL);
-        *owner = (struct absent_owner){ p, id };
-        asked[asked_len++] = id;
-        x->pending++;
-        (void)write_part(p, m, &body);
-        (void)peer_post(x->node, scope_of(x), name, RECORDS_TARGET, &body, RECORDS_MS,
-                        on_absent_owner_response, owner);
+    if (--x->pending == 0) {
+        (void)scope_end(scope_of(x));
+        x->fn(x->arg);
     }
 }
 
@@ -182,12 +143,13 @@ void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only,
         const bool is_record = kind == INQUIRY_RECORD;
         const uint64_t all_ms = is_record ? RECORDS_MS : ATTEMPTS_MS;
         const struct cluster_question question = {
-            .target = is_record ? RECORDS_TARGET : "/v1/peer/check",
+            .target = is_record ? "/v1/peer/copies" : "/v1/peer/check",
             .deadline_ms = only != 0 ? ONLY_MS : all_ms,
             .only = only,
             .write_request = write_part,
             .on_reply = read_reply,
             .on_done = finish_part,
+            .asks_missing_node = may_have_refused_run,
             .asks_runners = !is_record,
         };
         struct part *p = &x->parts[kind];
@@ -205,7 +167,6 @@ void runs_inquire_about_runs(struct node *n, struct scope *scope, uint32_t only,
         }
     }
     REQUIRE(x->pending != 0);
-    ask_absent_owners(&x->parts[INQUIRY_RECORD]);
 }
 
 /* ---- POST /v1/peer/copies ---- */
