@@ -94,5 +94,5 @@ bool inquiry_settle_rivalry(struct inquiry *q, uint32_t self, uint32_t asker)
 {
     CODE_PROBE_IF(failover_has_two_successors, q->is_owner_replaced);
     q->answers.has_later_record |= q->is_owner_replaced && asker < self;
-    return q->is_owner_replaced && self < asker;
+    return q->is_owner_replaced && self < asker && asker != q->preferred;
 }

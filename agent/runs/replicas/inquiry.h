@@ -40,7 +40,8 @@ bool inquiry_does_record_count(const struct peer_about *asked, const struct run 
 /* Does the request mean that `asker` is about to take over the run of the replica `have`? */
 bool inquiry_is_from_successor(const struct peer_about *asked, const struct run *have,
                                uint32_t asker);
-/* Replicas with different replica nodes can make two nodes successors at once. The lower id wins.
+/* Replicas with different replica nodes can make two nodes successors at once. The lower id wins,
+ * but not over its preferred node.
  * For such a request about the run of q: returns true if `self` wins, or else makes q yield. */
 bool inquiry_settle_rivalry(struct inquiry *q, uint32_t self, uint32_t asker);
 

@@ -3,7 +3,7 @@
  * README.md has the table; the uv_ files gather the facts and carry out the verdict.
  *
  * A *witness* is a node that should have the record too. For an owner these are the run's replica
- * nodes. For a replica node it is the owner, or the successor once the owner is gone.
+ * nodes. For a replica node it is the owner.
  */
 #ifndef AGENT_RUNS_REPLICAS_OWNERSHIP_H
 #define AGENT_RUNS_REPLICAS_OWNERSHIP_H

@@ -7,8 +7,6 @@
  * The replica node hashes the texts in its store. The owner has the hashes in memory, and keeps the
  * digest of what each replica node has confirmed up to date (uv_send.c).
  */
-#include <errno.h>
-
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
@@ -21,7 +19,7 @@ _Static_assert((int)PEER_HASHES_MAX <= PEER_MSG_CHECK_MAX, "a page becomes one i
 
 struct runs_digest_search {
     struct node *node;
-    job_store_runs_fn *fn;
+    runs_differing_fn *fn;
     void *arg;
     bool is_summed; /* the first pass over the store has made `digest` and `count` */
     struct peer_digest digest;
@@ -30,10 +28,6 @@ struct runs_digest_search {
     struct job_replica_hashes page;
     size_t at; /* the next entry of `page` */
     struct peer_hash_list asked;
-    /* The replicas that differ, of those in `asked`: */
-    struct run *runs;
-    size_t runs_len, pending;
-    int status;
 };
 
 static void on_hashes_read(void *arg, int status);
@@ -46,7 +40,7 @@ static void read_hashes(struct runs_digest_search *x)
 
 static void end_search(struct runs_digest_search *x, int status)
 {
-    x->fn(x->arg, status, NULL, 0, false);
+    x->fn(x->arg, status, NULL, 0);
 }
 
 static void post_to_owner(struct runs_digest_search *x, const struct buf *body, peer_call_fn *fn)
@@ -57,65 +51,32 @@ static void post_to_owner(struct runs_digest_search *x, const struct buf *body, 
                     ANSWER_MS, fn, x);
 }
 
-static void finish_replica_read(struct runs_digest_search *x)
-{
-    if (--x->pending != 0) {
-        return;
-    }
-    if (x->status != 0) {
-        end_search(x, x->status);
-    } else if (x->runs_len != 0) {
-        x->fn(x->arg, 0, x->runs, x->runs_len, true);
-    } else {
-        runs_continue_digest_search(x);
-    }
-}
-
-static void on_replica_read(void *arg, int status, const struct run *run, bool own)
-{
-    struct runs_digest_search *x = arg;
-
-    /* The run may have ended, or have got another owner, since its replica was hashed. */
-    if (status == 0 && !run_is_ended(run) && run_owner(run) == x->page.owner) {
-        x->runs[x->runs_len++] = *run;
-    } else if (status != 0 && status != -ENOENT) {
-        x->status = status;
-    }
-    finish_replica_read(x);
-}
-
 static void on_hashes_compared(void *arg, const struct peer_call_end *end)
 {
     struct runs_digest_search *x = arg;
     struct peer_differences d = { .len = 0 };
-    size_t differing = 0;
+    const int rc = end->rc != 0 ? end->rc : peer_parse_differences(end->text, x->asked.len, &d);
+    struct ulid ids[PEER_HASHES_MAX];
+    size_t len = 0;
 
-    x->status = end->rc != 0 ? end->rc : peer_parse_differences(end->text, x->asked.len, &d);
-    x->pending = 1;
-    for (size_t i = 0; i < d.len; i++) {
-        differing += d.differs[i];
-    }
-    if (differing != 0) {
-        CODE_PROBE(replica_differs_in_hash);
-        x->runs = scope_alloc(scope_of(x), differing * sizeof *x->runs, NULL);
-    }
-    for (size_t i = 0; i < d.len; i++) {
+    for (size_t i = 0; rc == 0 && i < d.len; i++) {
         if (d.differs[i]) {
-            x->pending++;
-            base_asked(job_store_get_known(x->node->store, scope_of(x), x->asked.v[i].id,
-                                           on_replica_read, x));
+            CODE_PROBE(replica_differs_in_hash);
+            ids[len++] = x->asked.v[i].id;
         }
     }
     x->asked.len = 0;
-    finish_replica_read(x);
+    if (rc == 0 && len == 0) {
+        runs_continue_digest_search(x);
+    } else {
+        x->fn(x->arg, rc, ids, len);
+    }
 }
 
 void runs_continue_digest_search(struct runs_digest_search *x)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
 
-    x->runs = scope_free(x->runs);
-    x->runs_len = 0;
     for (; x->at < x->page.len && x->asked.len < PEER_HASHES_MAX; x->at++) {
         if (x->buckets.differs[x->page.v[x->at].hash % x->buckets.len]) {
             x->asked.v[x->asked.len++] = x->page.v[x->at];
@@ -200,7 +161,7 @@ static void on_hashes_read(void *arg, int status)
 }
 
 struct runs_digest_search *runs_begin_digest_search(struct node *n, struct scope *scope,
-                                                    uint32_t owner, job_store_runs_fn *fn,
+                                                    uint32_t owner, runs_differing_fn *fn,
                                                     void *arg)
 {
     struct runs_digest_search *x = scope_alloc(scope, sizeof *x, NULL);

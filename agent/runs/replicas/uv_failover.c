@@ -26,7 +26,8 @@ struct runs_failovers {
     /* On a leaving node: scan_version of the last scan of all replicas, if that found no run
      * without a live owner; else 0. */
     uint64_t clear;
-    uint64_t tick_ms; /* when the next check is due */
+    uint64_t tick_ms;      /* when the next check is due */
+    uint64_t full_scan_ms; /* when the next scan of all replicas is due */
 };
 
 static void scan_next_replica_chunk(struct node *n);
@@ -39,7 +40,7 @@ static void on_chunk_judged(void *arg, const struct runs_judged *result)
     if (result->undecided != 0 && h->owner != 0) {
         runs_get_contact(n, h->owner)->has_undecided_runs = true;
     } else if (result->undecided != 0) {
-        runs_schedule_replica_scan(n);
+        h->full_scan_ms = loop_now_ms(n->loop) + RUNS_ASK_AGAIN_MS;
     }
     h->scanning = h->more;
     if (h->more) {
@@ -52,7 +53,6 @@ static void on_replica_chunk_read(void *arg, int status, const struct run *runs,
 {
     struct node *n = arg;
     struct runs_failovers *h = n->replicas->failovers;
-    uint32_t successors[CHUNK];
 
     if (status != 0 || !runs_may_take_over(n)) {
         h->scanning = false;
@@ -62,16 +62,12 @@ static void on_replica_chunk_read(void *arg, int status, const struct run *runs,
     for (size_t i = 0; i < len; i++) {
         h->after = runs[i].id;
         h->after_owner = run_owner(&runs[i]);
-        successors[i] = runs_find_successor(n, &runs[i]);
-        h->orphans += successors[i] != 0 ? 1 : 0;
+        h->orphans += runs_needs_successor(n, &runs[i]);
     }
     if (h->owner == 0 && more &&
         contact_does_node_keep_runs(&runs_get_contact(n, h->after_owner)->core,
                                     loop_now_ms(n->loop))) {
         memset(h->after.b, 0xff, sizeof h->after.b); /* no run of this owner needs a verdict */
-    }
-    if (h->owner == 0) {
-        runs_ask_successors_about_replicas(n, runs, successors, len);
     }
     /* Update `clear`, which tells a leaving node that none of its replicas needs a failover. It is
      * not reset when a scan begins, because with many replicas the scans follow each other without
@@ -81,7 +77,8 @@ static void on_replica_chunk_read(void *arg, int status, const struct run *runs,
     } else if (h->owner == 0 && !more && runs_is_node_leaving(n)) {
         h->clear = h->scan_version;
     }
-    runs_judge_replicas(n, &n->scope, runs, len, RUNS_JUDGE_SCAN, on_chunk_judged, n);
+    runs_judge_replicas(n, &n->scope, runs, len,
+                        h->owner != 0 ? RUNS_JUDGE_SCAN : RUNS_JUDGE_FULL_SCAN, on_chunk_judged, n);
 }
 
 bool runs_failover_may_node_stop(const struct node *n)
@@ -210,9 +207,9 @@ void runs_failover_tick(struct node *n)
         return;
     }
     query_next_owner_run_states(n, now);
-    if ((now >= n->replicas->full_scan_ms && runs_is_membership_settled(n)) ||
+    if ((now >= h->full_scan_ms && runs_is_membership_settled(n)) ||
         (runs_is_node_leaving(n) && cluster_has_other_full_member(n))) {
-        n->replicas->full_scan_ms = now + STRANGERS_MS;
+        h->full_scan_ms = now + STRANGERS_MS;
         start_replica_scan(n, 0);
         return;
     }

@@ -102,11 +102,9 @@ static uint32_t choose_successor(const struct node *n, const struct run *run)
     return successor != 0 ? successor : n->id32;
 }
 
-uint32_t runs_find_successor(const struct node *n, const struct run *run)
+bool runs_needs_successor(const struct node *n, const struct run *run)
 {
-    return classify_owner(n, run) == OWNERSHIP_OWNER_PRESENT || is_replica_expired(n, run, false)
-               ? 0
-               : choose_successor(n, run);
+    return classify_owner(n, run) != OWNERSHIP_OWNER_PRESENT && !is_replica_expired(n, run, false);
 }
 
 static void add_facts_of_present_owner(struct node *n, const struct run *run,
@@ -126,9 +124,7 @@ static void add_facts_of_scan(const struct node *n, const struct run *run,
 {
     f->owner = classify_owner(n, run);
     CODE_PROBE_IF(failover_owner_seems_back, f->owner == OWNERSHIP_OWNER_RETURNING);
-    if (f->owner == OWNERSHIP_OWNER_PRESENT) {
-        f->witness = OWNERSHIP_WITNESS_UNASKED; /* its successor's word no longer matters */
-    } else {
+    if (f->owner != OWNERSHIP_OWNER_PRESENT) {
         f->age = is_replica_expired(n, run, false) ? OWNERSHIP_EXPIRED : OWNERSHIP_CURRENT;
         f->is_successor = choose_successor(n, run) == n->id32;
     }
@@ -144,9 +140,9 @@ static struct ownership_facts gather_facts(const struct judging *x, const struct
     case RUNS_JUDGE_SCAN:
         add_facts_of_scan(n, run, &f);
         break;
-    case RUNS_JUDGE_SUCCESSOR_LACKS:
-        f.witness = OWNERSHIP_WITNESS_LACKS;
+    case RUNS_JUDGE_FULL_SCAN:
         add_facts_of_scan(n, run, &f);
+        f.is_successor = true; /* unless the preferred node has a record */
         break;
     case RUNS_JUDGE_OWNER_LACKS:
         add_facts_of_present_owner(n, run, &f);
@@ -214,10 +210,13 @@ static bool judge_replica(struct judging *x, const struct run *run, struct inqui
     case OWNERSHIP_ASK:
         q->asks[INQUIRY_ATTEMPT] = f.stage == OWNERSHIP_QUEUED;
         q->is_owner_replaced = f.owner != OWNERSHIP_OWNER_PRESENT && f.stage != OWNERSHIP_ENDED;
-        q->preferred = find_preferred_new_owner(n, run);
+        q->preferred = x->cause == RUNS_JUDGE_FULL_SCAN ? choose_successor(n, run)
+                                                        : find_preferred_new_owner(n, run);
         return true;
     case OWNERSHIP_ADOPT:
     case OWNERSHIP_ATTACH:
+        CODE_PROBE_IF(failover_successor_lacks_replica,
+                      x->cause == RUNS_JUDGE_FULL_SCAN && q->preferred != n->id32);
         x->pending += runs_adopt_run(n, q, &f, finish_step, x);
         break;
     case OWNERSHIP_DROP:

@@ -14,12 +14,6 @@ enum {
     RUNS_ASK_AGAIN_MS = 2000
 }; /* pause before a question that has settled nothing is repeated */
 
-/* Makes the scan of all replicas (uv_failover.c) come soon. */
-static inline void runs_schedule_replica_scan(struct node *n)
-{
-    n->replicas->full_scan_ms = loop_now_ms(n->loop) + RUNS_ASK_AGAIN_MS;
-}
-
 /* -- uv_events.c -- */
 
 int runs_init_replicas(struct node *n);
@@ -78,9 +72,8 @@ void runs_ask_for_lost_placements(struct node *n, uint32_t only);
  * at once, and is not called if the scope ends first. */
 void runs_judge_replicas(struct node *n, struct scope *scope, const struct run *runs, size_t len,
                          enum runs_judge_cause cause, runs_judged_fn *fn, void *arg);
-/* Returns the node whose turn it is to take the run over, or 0 if the run needs no new owner or has
- * expired. */
-uint32_t runs_find_successor(const struct node *n, const struct run *run);
+/* Does this replica's run need a new owner? Not if the replica has expired. */
+bool runs_needs_successor(const struct node *n, const struct run *run);
 bool runs_may_take_over(const struct node *n);
 /* Is this node active, and has it run long enough to know the live members? */
 bool runs_is_membership_settled(const struct node *n);
@@ -129,19 +122,16 @@ bool runs_failover_may_node_stop(const struct node *n);
 
 /* Asks an owner what became of its runs of which this node has replicas. */
 void runs_ask_owner_about_replicas(struct node *n, uint32_t owner);
-/* Asks each live member among successors[i] what became of runs[i]. A successor may lack its
- * replica, because its disk was full or is new. */
-void runs_ask_successors_about_replicas(struct node *n, const struct run *runs,
-                                        const uint32_t *successors, size_t len);
 
 /* -- uv_digest.c -- */
 
 /* Lists the replicas of an owner's unfinished runs that differ from that owner's records. fn gets
- * up to PEER_MSG_CHECK_MAX of them at a time; after `more`, the caller continues the search. The
- * search lives in the scope. */
+ * up to PEER_MSG_CHECK_MAX of them at a time, and none at the end. Otherwise the caller continues
+ * the search. The search lives in the scope. */
+typedef void runs_differing_fn(void *arg, int status, const struct ulid *ids, size_t len);
 struct runs_digest_search;
 struct runs_digest_search *runs_begin_digest_search(struct node *n, struct scope *scope,
-                                                    uint32_t owner, job_store_runs_fn *fn,
+                                                    uint32_t owner, runs_differing_fn *fn,
                                                     void *arg);
 void runs_continue_digest_search(struct runs_digest_search *x);
 /* Answers a digest or hash list of such a search. */

@@ -102,8 +102,8 @@ struct runs_replication {
 /* Why replicas get a verdict (uv_judge.c). */
 enum runs_judge_cause {
     RUNS_JUDGE_SCAN,
+    RUNS_JUDGE_FULL_SCAN, /* this node also stands in for a successor that has no replica */
     RUNS_JUDGE_OWNER_LACKS,
-    RUNS_JUDGE_SUCCESSOR_LACKS,
     RUNS_JUDGE_REPAIR, /* the replica loop has found ended runs that this node should adopt */
     RUNS_JUDGE_CANCEL, /* a client has cancelled runs of an absent owner */
 };
@@ -173,7 +173,6 @@ struct runs_replicas {
     struct scope_timer resume;        /* uv_events.c */
     struct list askings;              /* uv_inquiry.c */
     struct list adoptions;            /* uv_adopt.c */
-    uint64_t full_scan_ms;            /* when uv_failover.c next scans all replicas */
     struct runs_failovers *failovers; /* uv_failover.c */
     struct runs_evictions *evictions; /* uv_evicted.c */
     struct runs_repair *repair;       /* uv_repair.c */

@@ -1,12 +1,14 @@
 /*
- * A replica node asks the witness of its replicas (ownership.h) whether it has the runs. The
- * witness sends the records that it has, and the runs that it lacks get a verdict (uv_judge.c). An
- * owner is asked only about the unfinished runs whose replicas differ (uv_digest.c).
+ * A replica node asks the owner of its replicas whether it has the runs. The owner sends the
+ * records that it has, and the runs that it lacks get a verdict (uv_judge.c). It is asked only
+ * about the unfinished runs whose replicas differ (uv_digest.c).
  *
  * The owner is also asked about ended runs whose outbox (call-backs and `after` jobs) has an
  * overdue entry. A replica node that was away may have missed the update that marks the entry as
  * done, and would deliver it again after a failover.
  */
+#include <errno.h>
+
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
 #include "common/sys/sys.h"
@@ -15,19 +17,16 @@
 /* Ten days: longer than any call-back is retried. */
 #define GIVE_UP_US (INT64_C(10) * 86400 * 1000000)
 
-enum subject { UNFINISHED_AT_OWNER, OUTBOXES_AT_OWNER, UNFINISHED_AT_SUCCESSOR };
-
 struct check {
     struct node *node;
-    enum subject subject;
-    uint32_t witness;
+    uint32_t owner;
     uint64_t began_ms;
-    struct runs_digest_search *search; /* NULL: the pages come from the store */
-    struct ulid last;                  /* cursor in the store */
+    struct runs_digest_search *search; /* NULL: the check is about outboxes */
+    struct ulid last;                  /* cursor in the store, for outboxes */
     bool more;
-    bool is_unsettled; /* a run has got no verdict, so the witness has to be asked again */
+    bool is_unsettled; /* a run has got no verdict, so the owner has to be asked again */
     /* The current page: */
-    size_t len;
+    size_t len, reads;
     struct run *runs;
     struct inquiry *questions;
 };
@@ -57,30 +56,24 @@ static bool is_outbox_given_up(const struct node *n, const struct run *run)
 
 static void finish_check(struct check *x)
 {
-    struct node *n = x->node;
-    const uint64_t now = loop_now_ms(n->loop);
+    struct runs_contact *owner = runs_get_contact(x->node, x->owner);
+    const uint64_t now = loop_now_ms(x->node->loop);
 
-    if (x->subject == UNFINISHED_AT_OWNER && x->is_unsettled) {
+    if (x->search != NULL && x->is_unsettled) {
         /* The pause grows with the time that the check took, so a slow owner gets a rest. */
         const uint64_t pause_ms = RUNS_ASK_AGAIN_MS + now - x->began_ms;
-        runs_get_contact(n, x->witness)->asked_ms =
-            pause_ms < CONTACT_ASK_MS ? now - CONTACT_ASK_MS + pause_ms : now;
-    } else if (x->subject == UNFINISHED_AT_OWNER) {
-        struct contact *owner = &runs_get_contact(n, x->witness)->core;
-        owner->reported_ms = now;
-        owner->has_sent_late_records &= owner->state != CONTACT_REACHABLE;
-    } else if (x->subject == UNFINISHED_AT_SUCCESSOR && x->is_unsettled) {
-        runs_schedule_replica_scan(n);
+        owner->asked_ms = pause_ms < CONTACT_ASK_MS ? now - CONTACT_ASK_MS + pause_ms : now;
+    } else if (x->search != NULL) {
+        owner->core.reported_ms = now;
+        owner->core.has_sent_late_records &= owner->core.state != CONTACT_REACHABLE;
     }
     (void)scope_end(scope_of(x));
 }
 
-static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more);
+static job_store_runs_fn on_outboxes_read;
 
 static void read_next_page(struct check *x)
 {
-    struct job_store *store = x->node->store;
-
     x->len = 0;
     x->runs = scope_free(x->runs);
     x->questions = scope_free(x->questions);
@@ -88,12 +81,9 @@ static void read_next_page(struct check *x)
         finish_check(x);
     } else if (x->search != NULL) {
         runs_continue_digest_search(x->search);
-    } else if (x->subject == OUTBOXES_AT_OWNER) {
-        base_asked(job_store_open_replicas(store, scope_of(x), x->witness, x->last,
-                                           PEER_MSG_CHECK_MAX, on_page_read, x));
     } else {
-        base_asked(job_store_replicas(store, scope_of(x), x->witness, x->last, PEER_MSG_CHECK_MAX,
-                                      on_page_read, x));
+        base_asked(job_store_open_replicas(x->node->store, scope_of(x), x->owner, x->last,
+                                           PEER_MSG_CHECK_MAX, on_outboxes_read, x));
     }
 }
 
@@ -105,7 +95,7 @@ static void on_page_judged(void *arg, const struct runs_judged *result)
     read_next_page(x);
 }
 
-static void on_witness_answered(void *arg)
+static void on_owner_answered(void *arg)
 {
     struct check *x = arg;
     size_t lacked = 0;
@@ -120,94 +110,100 @@ static void on_witness_answered(void *arg)
         if (x->questions[i].found_at[INQUIRY_RECORD] != 0) {
             continue;
         }
-        if (x->subject != OUTBOXES_AT_OWNER) {
-            CODE_PROBE_IF(failover_owner_lacks_run, x->subject == UNFINISHED_AT_OWNER);
-            CODE_PROBE_IF(failover_successor_lacks_replica, x->subject == UNFINISHED_AT_SUCCESSOR);
+        if (x->search != NULL) {
+            CODE_PROBE(failover_owner_lacks_run);
             x->runs[lacked++] = *run;
         } else if (is_outbox_given_up(x->node, run)) {
             runs_delete_replica(x->node, run->id); /* the owner has delivered and deleted it */
         }
     }
-    runs_judge_replicas(x->node, scope_of(x), x->runs, lacked,
-                        x->subject == UNFINISHED_AT_SUCCESSOR ? RUNS_JUDGE_SUCCESSOR_LACKS
-                                                              : RUNS_JUDGE_OWNER_LACKS,
+    runs_judge_replicas(x->node, scope_of(x), x->runs, lacked, RUNS_JUDGE_OWNER_LACKS,
                         on_page_judged, x);
 }
 
-static void add_run_to_page(struct check *x, const struct run *run, size_t cap)
+static void begin_page(struct check *x, int status, size_t cap, bool more)
 {
-    if (x->len == 0) {
+    x->is_unsettled |= status != 0;
+    x->more = more;
+    if (cap != 0) {
         x->runs = scope_alloc(scope_of(x), cap * sizeof *x->runs, NULL);
         x->questions = scope_alloc(scope_of(x), cap * sizeof *x->questions, NULL);
     }
-    x->runs[x->len] = *run;
-    x->questions[x->len] = inquiry_make_question(run);
-    x->questions[x->len++].preferred = x->witness;
 }
 
-static void ask_witness(struct check *x)
+static void add_run_to_page(struct check *x, const struct run *run)
+{
+    x->runs[x->len] = *run;
+    x->questions[x->len++] = inquiry_make_question(run);
+}
+
+static void ask_owner(struct check *x)
 {
     if (x->len == 0) {
         read_next_page(x);
     } else {
-        runs_inquire_about_runs(x->node, scope_of(x), x->witness, x->questions, x->len,
-                                on_witness_answered, x);
+        runs_inquire_about_runs(x->node, scope_of(x), x->owner, x->questions, x->len,
+                                on_owner_answered, x);
     }
 }
 
-static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_outboxes_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct check *x = arg;
 
-    x->is_unsettled |= status != 0;
-    x->more = more && len != 0;
+    begin_page(x, status, len, more && len != 0);
     for (size_t i = 0; i < len; i++) {
         x->last = runs[i].id;
-        if (x->subject != OUTBOXES_AT_OWNER ||
-            (run_is_ended(&runs[i]) && has_overdue_outbox_entry(&runs[i], sys_wall_us()))) {
-            add_run_to_page(x, &runs[i], len);
+        if (run_is_ended(&runs[i]) && has_overdue_outbox_entry(&runs[i], sys_wall_us())) {
+            add_run_to_page(x, &runs[i]);
         }
     }
-    ask_witness(x);
+    ask_owner(x);
 }
 
-static struct check *create_check(struct node *n, enum subject subject, uint32_t witness)
+static void on_replica_read(void *arg, int status, const struct run *run, bool own)
+{
+    struct check *x = arg;
+
+    x->is_unsettled |= status != 0 && status != -ENOENT;
+    /* The run may have ended, or have got another owner, since its replica was hashed. */
+    if (status == 0 && !run_is_ended(run) && run_owner(run) == x->owner) {
+        add_run_to_page(x, run);
+    }
+    if (--x->reads == 0) {
+        ask_owner(x);
+    }
+}
+
+static void read_differing_replicas(void *arg, int status, const struct ulid *ids, size_t len)
+{
+    struct check *x = arg;
+
+    begin_page(x, status, len, len != 0);
+    x->reads = len;
+    for (size_t i = 0; i < len; i++) {
+        base_asked(job_store_get_known(x->node->store, scope_of(x), ids[i], on_replica_read, x));
+    }
+    if (len == 0) {
+        finish_check(x);
+    }
+}
+
+static struct check *create_check(struct node *n, uint32_t owner)
 {
     struct check *x = scope_open(&n->scope, sizeof *x, NULL);
 
-    *x = (struct check){ n, subject, witness, loop_now_ms(n->loop),
-                         .more = subject != UNFINISHED_AT_SUCCESSOR };
+    *x = (struct check){ n, owner, loop_now_ms(n->loop), .more = true };
     return x;
 }
 
 void runs_ask_owner_about_replicas(struct node *n, uint32_t owner)
 {
-    const struct member *m = member_find_live_by_id(n, owner);
-    struct check *x = create_check(n, UNFINISHED_AT_OWNER, owner);
-
+    if (member_find_live_by_id(n, owner) == NULL) {
+        return;
+    }
+    struct check *x = create_check(n, owner);
     runs_get_contact(n, owner)->asked_ms = loop_now_ms(n->loop);
-    if (m != NULL) {
-        x->search = runs_begin_digest_search(n, scope_of(x), owner, on_page_read, x);
-    } else {
-        read_next_page(x);
-    }
-    read_next_page(create_check(n, OUTBOXES_AT_OWNER, owner));
-}
-
-void runs_ask_successors_about_replicas(struct node *n, const struct run *runs,
-                                        const uint32_t *successors, size_t len)
-{
-    for (size_t first = 0; first < len; first++) {
-        const uint32_t id = successors[first];
-        if (member_find_live_by_id(n, id) == NULL || runs_id_list_contains(successors, first, id)) {
-            continue;
-        }
-        struct check *x = create_check(n, UNFINISHED_AT_SUCCESSOR, id);
-        for (size_t i = first; i < len; i++) {
-            if (successors[i] == id) {
-                add_run_to_page(x, &runs[i], len - first);
-            }
-        }
-        ask_witness(x);
-    }
+    x->search = runs_begin_digest_search(n, scope_of(x), owner, read_differing_replicas, x);
+    read_next_page(create_check(n, owner));
 }
