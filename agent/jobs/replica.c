@@ -202,7 +202,7 @@ bool job_replica_should_reclaim(const struct run *own, const struct run *come)
 void job_replica_take_over(struct run *r, uint32_t successor, const uint32_t *replica_nodes,
                            size_t n)
 {
-    REQUIRE(n <= RUN_REPLICA_NODES_MAX && !run_is_ended(r));
+    REQUIRE(n <= RUN_REPLICA_NODES_MAX);
     r->epoch++;
     r->owner = successor;
     r->seq = 0;

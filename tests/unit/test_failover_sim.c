@@ -82,9 +82,9 @@ SCENARIO(an_attempt_on_the_successor_goes_on)
     virtual_cluster_stop();
 }
 
-static void on_adopt_answered(void *arg, const struct peer_call_end *end)
+static void on_adopt_answered(void *arg, const struct runs_moved *result)
 {
-    *(bool *)arg = end->rc == 0;
+    *(bool *)arg = result->done == 1;
 }
 
 SCENARIO(a_hand_over_that_overtakes_the_news_of_the_leave_skips_no_attempt)
@@ -97,8 +97,8 @@ SCENARIO(a_hand_over_that_overtakes_the_news_of_the_leave_skips_no_attempt)
     const struct peer_about about = { run.id, run.epoch, run.attempt, .known = false };
     struct node *owner = virtual_hosts[0].node;
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
-    runs_request_adoption(owner, &owner->scope, run.replica_nodes[0], &about, 1, on_adopt_answered,
-                          &answered);
+    runs_request_adoptions(owner, &about, (uint32_t[]){ run.replica_nodes[0] }, 1,
+                           on_adopt_answered, &answered);
     (void)virtual_be(was);
     SCRIPT_AWAIT(answered && !script_owns_run(0, run.id));
     script_finish(0);

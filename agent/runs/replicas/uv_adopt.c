@@ -146,19 +146,16 @@ static void on_payload_linked(void *arg)
  * is not kept: it would count as having the new record, though it may even own the run by now. */
 static void take_over_ended_run(const struct node *n, struct run *run)
 {
-    const struct run before = *run;
+    uint32_t kept[RUN_REPLICA_NODES_MAX];
+    size_t len = 0;
 
-    run->epoch++;
-    run->owner = n->id32;
-    run->seq = 0;
-    run->replica_nodes_len = 0;
-    memset(run->replica_nodes, 0, sizeof run->replica_nodes);
-    for (size_t i = 0; i < before.replica_nodes_len; i++) {
-        if (member_find_live_by_id(n, before.replica_nodes[i]) != NULL &&
-            roster_is_valid_replica_node(n, before.replica_nodes[i])) {
-            run->replica_nodes[run->replica_nodes_len++] = before.replica_nodes[i];
+    for (size_t i = 0; i < run->replica_nodes_len; i++) {
+        const uint32_t id = run->replica_nodes[i];
+        if (member_find_live_by_id(n, id) != NULL && roster_is_valid_replica_node(n, id)) {
+            kept[len++] = id;
         }
     }
+    job_replica_take_over(run, n->id32, kept, len);
 }
 
 static void take_over_unfinished_run(const struct node *n, struct run *run)
@@ -270,20 +267,36 @@ bool runs_adopt_run(struct node *n, const struct inquiry *q, const struct owners
 
 /* ---- runs of a leaving owner ---- */
 
-struct adoption_request {
+struct adoption_requests {
     struct node *node;
-    uint32_t successor;
-    struct scope_timer watch;
-    peer_call_fn *fn;
+    size_t pending;
+    struct runs_moved result;
+    runs_moved_fn *fn;
     void *arg;
+};
+
+struct adoption_request {
+    struct adoption_requests *all;
+    uint32_t successor;
+    size_t len;
+    struct scope_timer watch;
 };
 
 static void finish_adoption_request(void *arg, const struct peer_call_end *end)
 {
     const struct adoption_request *r = arg;
+    struct adoption_requests *all = r->all;
 
     (void)scope_end(scope_of(r));
-    r->fn(r->arg, end);
+    if (end->rc == 0) {
+        all->result.done += r->len;
+    } else {
+        all->result.refused = r->successor;
+    }
+    if (--all->pending == 0) {
+        (void)scope_end(scope_of(all));
+        all->fn(all->arg, &all->result);
+    }
 }
 
 /* A leave may have a deadline, so it does not await the timeout of a successor that has died. */
@@ -291,23 +304,46 @@ static void check_successor_alive(void *arg)
 {
     const struct adoption_request *r = arg;
 
-    if (member_find_live_by_id(r->node, r->successor) == NULL) {
+    if (member_find_live_by_id(r->all->node, r->successor) == NULL) {
         finish_adoption_request(arg, &(struct peer_call_end){ -ENOTCONN, .why = "it has gone" });
     }
 }
 
-void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
-                           const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg)
+/* Sends the first run, and the others that go to the same node. Clears their entries in `to`. */
+static void send_adoption_request(struct adoption_requests *all, const struct peer_about *runs,
+                                  uint32_t *to, size_t len)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
-    struct adoption_request *r = scope_open(scope, sizeof *r, NULL);
-    const char *name = member_get_name(n, member);
+    struct adoption_request *r = scope_open(scope_of(all), sizeof *r, NULL);
+    const char *name = member_get_name(all->node, to[0]);
+    struct peer_about asked[PEER_MSG_CHECK_MAX];
 
-    *r = (struct adoption_request){ n, member, .fn = fn, .arg = arg };
-    peer_write_attempt_list(&body, runs, len);
-    peer_post(n, scope_of(r), name != NULL ? name : "", "/v1/peer/adopt", &body, ANSWER_MS,
+    *r = (struct adoption_request){ all, .successor = to[0] };
+    for (size_t i = 0; i < len && r->len < PEER_MSG_CHECK_MAX; i++) {
+        if (to[i] == r->successor) {
+            asked[r->len++] = runs[i];
+            to[i] = 0;
+        }
+    }
+    all->pending++;
+    peer_write_attempt_list(&body, asked, r->len);
+    peer_post(all->node, scope_of(r), name != NULL ? name : "", "/v1/peer/adopt", &body, ANSWER_MS,
               finish_adoption_request, r);
     scope_timer_start(scope_of(r), &r->watch, WATCH_MS, WATCH_MS, check_successor_alive, r);
+}
+
+void runs_request_adoptions(struct node *n, const struct peer_about *runs, uint32_t *to, size_t len,
+                            runs_moved_fn *fn, void *arg)
+{
+    struct adoption_requests *all = scope_open(&n->scope, sizeof *all, NULL);
+
+    *all = (struct adoption_requests){ n, .fn = fn, .arg = arg };
+    for (size_t i = 0; i < len; i++) {
+        if (to[i] != 0) {
+            send_adoption_request(all, runs + i, to + i, len - i);
+        }
+    }
+    REQUIRE(all->pending != 0);
 }
 
 struct hand_over {

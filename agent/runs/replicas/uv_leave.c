@@ -53,22 +53,11 @@ void runs_leave_note_hand_over(struct node *n)
 
 /* ---- unfinished runs ---- */
 
-struct hand_over {
-    struct runs_leave *leave;
-    uint32_t successor;
-    size_t len;
-    struct peer_about v[PEER_MSG_CHECK_MAX];
-};
-
-/* Handles the successor's response to a request to adopt runs. The result is ignored: even without
- * a response the successor may have adopted the runs, so they stay marked (runs_remote.held), and
- * the request is repeated. */
-static void on_handover_response(void *arg, const struct peer_call_end *end)
+/* The result is ignored: even without a response the successor may have adopted the runs, so they
+ * stay marked (runs_remote.held), and the request is repeated. */
+static void on_runs_handed_over(void *arg, const struct runs_moved *result)
 {
-    struct hand_over *h = arg;
-
-    h->leave->calls--;
-    (void)scope_end(scope_of(h));
+    ((struct runs_leave *)arg)->calls--;
 }
 
 static bool has_unfinished_batch_runs(const struct node *n)
@@ -123,29 +112,6 @@ static uint32_t choose_successor(struct runs_leave *l, const struct run *run,
     return id != 0 && runs_replication_is_confirmed(n, run->id, id) ? id : 0;
 }
 
-static void ask_successors_to_adopt(struct runs_leave *l, const struct peer_about *runs,
-                                    uint32_t *to, size_t len)
-{
-    for (size_t first = 0; first < len; first++) {
-        if (to[first] == 0) {
-            continue;
-        }
-        struct hand_over *h = scope_open(&l->node->scope, sizeof *h, NULL);
-        h->leave = l;
-        h->successor = to[first];
-        for (size_t i = first; i < len && h->len < PEER_MSG_CHECK_MAX; i++) {
-            if (to[i] == h->successor) {
-                h->v[h->len++] = runs[i];
-                to[i] = 0;
-            }
-        }
-        l->calls++;
-        runs_leave_note_hand_over(l->node);
-        runs_request_adoption(l->node, scope_of(h), h->successor, h->v, h->len,
-                              on_handover_response, h);
-    }
-}
-
 static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *successors,
                                       size_t count)
 {
@@ -155,6 +121,7 @@ static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *succ
     uint32_t to[HAND_OVERS_MAX];
     struct run run;
     size_t len = 0;
+    bool has_successor = false;
 
     l->without_room = 0;
     LIST_EACH (pos, &n->replicas->list) {
@@ -172,8 +139,13 @@ static void hand_over_unfinished_runs(struct runs_leave *l, const uint32_t *succ
         if (remote != NULL) {
             remote->held = true;
         }
+        has_successor |= to[i] != 0;
     }
-    ask_successors_to_adopt(l, runs, to, len);
+    if (has_successor) {
+        l->calls++;
+        runs_leave_note_hand_over(n);
+        runs_request_adoptions(n, runs, to, len, on_runs_handed_over, l);
+    }
 }
 
 /* ---- what other members still need from this node ---- */

@@ -45,13 +45,10 @@ struct moving {
 static void finish_moves_if_last_response(void *arg)
 {
     struct moving *m = arg;
-    const struct runs_moved result = m->result;
-    runs_moved_fn *fn = m->fn;
 
     if (--m->pending == 0) {
-        arg = m->arg;
         (void)scope_end(scope_of(m));
-        fn(arg, &result);
+        m->fn(m->arg, &m->result);
     }
 }
 
@@ -154,43 +151,32 @@ static void store_file_confirmations(struct moving *m)
     }
 }
 
-struct hand_over {
-    struct moving *all;
-    uint32_t successor;
-    size_t len;
-};
-
-static void on_handover_response(void *arg, const struct peer_call_end *end)
+static void on_runs_handed_over(void *arg, const struct runs_moved *result)
 {
-    const struct hand_over *h = arg;
+    struct moving *m = arg;
 
-    if (end->rc == 0) {
-        h->all->result.done += h->len;
-    } else {
-        h->all->result.refused = h->successor;
-    }
-    finish_moves_if_last_response(h->all);
+    m->result.done += result->done;
+    m->result.refused = result->refused != 0 ? result->refused : m->result.refused;
+    finish_moves_if_last_response(m);
 }
 
-/* Asks the successor of item `first` to adopt all runs that are to go to it, in one request. */
-static void hand_over_runs(struct moving *m, size_t first)
+static void hand_over_runs(struct moving *m)
 {
-    struct peer_about about[RUNS_MOVES_MAX];
-    struct hand_over *h = scope_alloc(scope_of(m), sizeof *h, NULL);
+    struct peer_about runs[RUNS_MOVES_MAX];
+    uint32_t to[RUNS_MOVES_MAX];
+    size_t len = 0;
 
-    *h = (struct hand_over){ .all = m, .successor = m->v[first].move.to[0] };
-    for (size_t i = first; i < m->len; i++) {
-        struct item *x = &m->v[i];
-        if (x->active && x->move.kind == RUNS_MOVE_HAND_OVER && x->move.to[0] == h->successor) {
-            about[h->len++] =
-                (struct peer_about){ x->run.id, x->run.epoch, x->run.attempt, .known = false };
+    for (const struct item *x = m->v; x < m->v + m->len; x++) {
+        if (x->active && x->move.kind == RUNS_MOVE_HAND_OVER) {
+            runs[len] = (struct peer_about){ x->run.id, x->run.epoch, .attempt = x->run.attempt };
+            to[len++] = x->move.to[0];
             runs_end_replica_move(m->node, x->run.id);
-            x->active = false;
         }
     }
-    m->pending++;
-    runs_request_adoption(m->node, scope_of(m), h->successor, about, h->len, on_handover_response,
-                          h);
+    if (len != 0) {
+        m->pending++;
+        runs_request_adoptions(m->node, runs, to, len, on_runs_handed_over, m);
+    }
 }
 
 /* ---- waiting for the confirmations ---- */
@@ -242,11 +228,7 @@ static void poll_replica_acks(void *arg)
     scope_timer_stop(&m->poll);
     store_replica_nodes(m);
     store_file_confirmations(m);
-    for (size_t i = 0; i < m->len; i++) {
-        if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_HAND_OVER) {
-            hand_over_runs(m, i);
-        }
-    }
+    hand_over_runs(m);
     finish_moves_if_last_response(m);
 }
 

@@ -113,9 +113,10 @@ void runs_move_ended_runs(struct node *n, const struct runs_move *moves, size_t 
 
 /* -- uv_adopt.c -- */
 
-/* Asks a member to adopt these runs of this node. The member must have their replicas. */
-void runs_request_adoption(struct node *n, struct scope *scope, uint32_t member,
-                           const struct peer_about *runs, size_t len, peer_call_fn *fn, void *arg);
+/* Asks the member to[i], which has a replica, to adopt runs[i] of this node. 0 stands for no
+ * member, but not for all runs. Overwrites `to`. fn is called from the loop. */
+void runs_request_adoptions(struct node *n, const struct peer_about *runs, uint32_t *to, size_t len,
+                            runs_moved_fn *fn, void *arg);
 
 /* -- uv_leave.c -- */
 
