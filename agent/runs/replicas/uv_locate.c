@@ -31,6 +31,7 @@ struct locating {
     struct run run; /* the best record; without one, a member's tombstone if there is any */
     enum cluster_reply_kind entry; /* the reply of the run's entry node */
     bool is_being_accepted;
+    bool may_exist;             /* although no record was found */
     bool may_be_only_copy;      /* a missing node had runs without replicas */
     char unheard[RUN_NODE_CAP]; /* a silent or missing node; the entry node if it is one of them */
 };
@@ -40,6 +41,102 @@ static void report_location(struct locating *x, const char *name, const struct r
     (void)scope_end(scope_of(x));
     x->fn(x->arg, name, run);
 }
+
+/* ---- has the run of a repeated idempotency key been accepted? ---- */
+
+static void post_question(struct locating *x, struct scope *scope, const char *name,
+                          bool does_owner_lack, peer_call_fn *fn)
+{
+    AUTO_BUF struct buf body = BUF_INIT(4096);
+
+    peer_write_attempt_list(&body, &(struct peer_about){ x->id, .is_refused = does_owner_lack }, 1);
+    peer_post(x->node, scope, name, WHERE_TARGET, &body, WHERE_MS, fn, x);
+}
+
+/* The node with the replica would notice only within a minute that the owner lacks the run. */
+static void report_lack_to_replica_node(struct locating *x)
+{
+    if (cluster_hash_node_name(str_of(x->name)) == run_owner(&x->run)) {
+        runs_ask_owner_soon(x->node, run_owner(&x->run)); /* the replica is here */
+    } else {
+        post_question(x, &x->node->scope, x->name, true, NULL);
+    }
+}
+
+/* Handles the owner's response to the question whether it has accepted the run. An owner that does
+ * not know the run has just refused it, or has lost its disk, and then a replica node soon takes
+ * over. An owner that does not respond may have refused it too. In these cases the run is reported
+ * as not accepted yet, and the caller asks again, until the owner confirms the run or it has failed
+ * over. */
+static void on_owner_response(void *arg, const struct peer_call_end *end)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct locating *x = arg;
+    struct str have = STR("");
+
+    CODE_PROBE_IF(claim_owner_does_not_respond, end->rc != 0);
+    if (end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0) {
+        have = json_slice(json_root(doc), "have");
+    }
+    if (str_eqs(have, "none")) {
+        report_lack_to_replica_node(x);
+    }
+    report_location(x, x->name, str_eqs(have, "run") || str_eqs(have, "copy") ? &x->run : NULL);
+}
+
+/* Reports the run that was found. For a key it must have been accepted. A run's record and replicas
+ * are written before the run is accepted, and are deleted if it is refused, so only the owner knows
+ * the outcome. A run that was ever placed has been accepted. */
+static void report_found_run(struct locating *x)
+{
+    struct node *n = x->node;
+    const struct run *run = &x->run;
+    const struct member *owner = member_find_live_by_id(n, run_owner(run));
+
+    CODE_PROBE_IF(claim_of_run_that_a_member_has_deleted, x->is_for_claim && run->is_deleted);
+    if (!x->is_for_claim || run->state != RUN_QUEUED || run->placed_us != 0 || run->attempt != 1) {
+        report_location(x, x->name, run);
+    } else if (owner != NULL) {
+        post_question(x, scope_of(x), owner->name, false, on_owner_response);
+    } else if (run_owner(run) != n->id32) {
+        /* An owner that cannot be asked may still refuse the run. Otherwise the run fails over. */
+        CODE_PROBE(claim_owner_taken_for_dead);
+        report_location(x, x->name, NULL);
+    } else if (x->name[0] != '\0') { /* only other nodes have the run: it was just refused here */
+        report_lack_to_replica_node(x);
+        report_location(x, x->name, NULL);
+    } else {
+        report_location(x, "", runs_is_acceptance_pending(n, x->id) ? NULL : run);
+    }
+}
+
+static void on_tombstone_read(void *arg, int status, const struct run *tombstone,
+                              const struct job *spec)
+{
+    struct locating *x = arg;
+
+    if (status == 0) {
+        CODE_PROBE(claim_of_deleted_run);
+        report_location(x, "", tombstone);
+        return;
+    }
+    /* This node may be the entry node, and still wait for dead arbiters or replica nodes. */
+    const bool may_come = x->may_exist || runs_claim_is_pending(x->node, x->id) ||
+                          runs_is_acceptance_pending(x->node, x->id);
+    report_location(x, may_come ? "" : NULL, NULL);
+}
+
+static void report_unfound_run(struct locating *x)
+{
+    if (x->is_for_claim) {
+        base_asked(
+            job_store_get_tombstone(x->node->store, scope_of(x), x->id, on_tombstone_read, x));
+    } else {
+        report_location(x, x->may_exist ? x->unheard : NULL, NULL);
+    }
+}
+
+/* ---- the search ---- */
 
 static bool write_location_request(void *arg, const struct member *m, struct buf *body)
 {
@@ -133,16 +230,17 @@ static void on_members_asked(void *arg, const struct cluster_tally *tally)
     struct locating *x = arg;
 
     if (x->found || (x->is_for_claim && x->run.is_deleted)) {
-        report_location(x, x->name, &x->run);
-    } else if (x->is_for_claim) {
-        const bool may_exist = x->is_being_accepted || tally->silent != 0 ||
-                               (x->awaits_missing && may_run_be_out_of_reach(x, tally));
-        report_location(x, may_exist ? x->unheard : NULL, NULL);
-    } else {
-        const bool is_unsure =
-            !x->run.is_deleted && (x->may_be_only_copy || may_run_be_out_of_reach(x, tally));
-        report_location(x, is_unsure ? x->unheard : NULL, NULL);
+        report_found_run(x);
+        return;
     }
+    if (x->is_for_claim) {
+        x->may_exist = x->is_being_accepted || tally->silent != 0 ||
+                       (x->awaits_missing && may_run_be_out_of_reach(x, tally));
+    } else {
+        x->may_exist =
+            !x->run.is_deleted && (x->may_be_only_copy || may_run_be_out_of_reach(x, tally));
+    }
+    report_unfound_run(x);
 }
 
 static void query_all_members(struct locating *x)
@@ -181,11 +279,14 @@ static void on_local_record_read(void *arg, int status, const struct run *run, b
         compare_own_record(x, run);
     } else if (status == 0) {
         const struct member *p = own ? NULL : member_find_live_by_id(n, run_owner(run));
-        report_location(x, p != NULL ? p->name : "", run);
+        (void)str_copy(x->name, sizeof x->name, str_of(p != NULL ? p->name : ""));
+        x->run = *run;
+        report_found_run(x);
     } else if (status == -ENOENT) {
         query_all_members(x);
     } else {
-        report_location(x, "", NULL);
+        x->may_exist = true;
+        report_unfound_run(x);
     }
 }
 
@@ -215,133 +316,14 @@ void runs_find_winning_record(struct node *n, struct scope *scope, const struct 
     compare_own_record(create_search(n, scope, own->id, fn, arg), own);
 }
 
-/* ---- has the run of a repeated idempotency key been accepted? ---- */
-
-struct settling {
-    struct node *node;
-    char name[RUN_NODE_CAP];
-    struct run run;
-    /* No record was found, but a node is still accepting the run, or may have it and has not
-     * answered. */
-    bool may_exist;
-    runs_locate_fn *fn;
-    void *arg;
-};
-
-static void report_whether_run_accepted(struct settling *x, bool accepted)
-{
-    (void)scope_end(scope_of(x));
-    x->fn(x->arg, x->name, accepted ? &x->run : NULL);
-}
-
-/* The node with the replica would notice only within a minute that the owner lacks the run. */
-static void report_lack_to_replica_node(const struct settling *x)
-{
-    AUTO_BUF struct buf body = BUF_INIT(4096);
-    struct node *n = x->node;
-
-    if (cluster_hash_node_name(str_of(x->name)) == run_owner(&x->run)) {
-        runs_ask_owner_soon(n, run_owner(&x->run)); /* the replica is here */
-    } else {
-        peer_write_attempt_list(&body, &(struct peer_about){ .id = x->run.id, .is_refused = true },
-                                1);
-        peer_post(n, &n->scope, x->name, WHERE_TARGET, &body, WHERE_MS, NULL, NULL);
-    }
-}
-
-/* Handles the owner's response to the question whether it has accepted the run. An owner that does
- * not know the run has just refused it, or has lost its disk, and then a replica node soon takes
- * over. An owner that does not respond may have refused it too. In these cases the run is reported
- * as not accepted yet, and the caller asks again, until the owner confirms the run or it has failed
- * over. */
-static void on_owner_response(void *arg, const struct peer_call_end *end)
-{
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct str have = STR("");
-
-    if (end->rc != 0) {
-        CODE_PROBE(claim_owner_does_not_respond);
-        report_whether_run_accepted(arg, false);
-        return;
-    }
-    if (json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0) {
-        (void)json_str(json_get(json_root(doc), "have"), &have);
-    }
-    if (str_eqs(have, "none")) {
-        report_lack_to_replica_node(arg);
-    }
-    report_whether_run_accepted(arg, !str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING));
-}
-
-static void query_owner(struct settling *x, const struct member *owner)
-{
-    AUTO_BUF struct buf body = BUF_INIT(4096);
-
-    peer_write_attempt_list(&body, &(struct peer_about){ .id = x->run.id }, 1);
-    peer_post(x->node, scope_of(x), owner->name, WHERE_TARGET, &body, WHERE_MS, on_owner_response,
-              x);
-}
-
-static void on_tombstone_read(void *arg, int status, const struct run *tombstone,
-                              const struct job *spec)
-{
-    struct settling *x = arg;
-
-    if (status != 0) {
-        /* This node may be the entry node, and still wait for dead arbiters or replica nodes. */
-        const bool may_come = x->may_exist || runs_claim_is_pending(x->node, x->run.id) ||
-                              runs_is_acceptance_pending(x->node, x->run.id);
-        (void)scope_end(scope_of(x));
-        x->fn(x->arg, may_come ? "" : NULL, NULL);
-        return;
-    }
-    CODE_PROBE(claim_of_deleted_run);
-    x->run = *tombstone;
-    report_whether_run_accepted(x, true);
-}
-
-/* Decides whether the run that was found has been accepted. A run's record and replicas are written
- * before the run is accepted, and are deleted if it is refused, so only the owner knows the
- * outcome. A run that was ever placed has been accepted. */
-static void on_run_located(void *arg, const char *name, const struct run *run)
-{
-    struct settling *x = arg;
-    struct node *n = x->node;
-
-    if (run == NULL) {
-        x->may_exist = name != NULL;
-        base_asked(job_store_get_tombstone(n->store, scope_of(x), x->run.id, on_tombstone_read, x));
-        return;
-    }
-    (void)str_copy(x->name, sizeof(x->name), str_of(name));
-    x->run = *run;
-    CODE_PROBE_IF(claim_of_run_that_a_member_has_deleted, run->is_deleted);
-    const struct member *owner = member_find_live_by_id(n, run_owner(run));
-    bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->attempt == 1;
-    if (may_go && owner != NULL) {
-        query_owner(x, owner);
-    } else if (may_go && run_owner(run) == n->id32) {
-        if (name[0] != '\0') { /* only other nodes have the run: this node has just refused it */
-            report_lack_to_replica_node(x);
-        }
-        report_whether_run_accepted(x, name[0] == '\0' && !runs_is_acceptance_pending(n, run->id));
-    } else {
-        /* An owner that cannot be asked may still refuse the run. Otherwise the run fails over. */
-        CODE_PROBE_IF(claim_owner_taken_for_dead, may_go);
-        report_whether_run_accepted(x, !may_go);
-    }
-}
-
 void runs_locate_accepted_run(struct node *n, struct scope *scope, struct ulid id,
                               bool awaits_missing, runs_locate_fn *fn, void *arg)
 {
-    struct settling *x = scope_open(scope, sizeof(*x), NULL);
+    struct locating *x = create_search(n, scope, id, fn, arg);
 
-    *x = (struct settling){ .node = n, .run.id = id, .fn = fn, .arg = arg };
-    struct locating *search = create_search(n, scope_of(x), id, on_run_located, x);
-    search->is_for_claim = true;
-    search->awaits_missing = awaits_missing;
-    read_local_record(search);
+    x->is_for_claim = true;
+    x->awaits_missing = awaits_missing;
+    read_local_record(x);
 }
 
 /* ---- for the API ---- */
