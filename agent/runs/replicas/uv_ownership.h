@@ -41,6 +41,7 @@ struct runs_contact {
     /* Not 0: it has evicted replicas of this node's runs, and gets no ended runs until it has so
      * much room. */
     uint64_t evicted_bytes;
+    uint64_t avoided_until_ms; /* it has not confirmed a move in time */
     bool lacked_replicas;      /* the node had runs without replicas when it last went missing */
     bool is_sent_owed_records; /* by uv_owed.c, at present */
 };

@@ -20,7 +20,6 @@ enum {
     AGAIN_MS = 1000,       /* pause between two walks (passes over the stored ended runs) */
     STUCK_MS = 5000,       /* that pause if the last walk achieved nothing, and nothing changes */
     AVOID_MS = 60 * 1000,  /* a node that refused replicas gets none for this long */
-    AVOID_MAX = 8,
     RECHECK_MS = 30 * 1000,
     /* After this time without an owner, any replica node may adopt a run, not only the first. */
     SECOND_CHOICE_MS = 10 * 1000,
@@ -42,11 +41,6 @@ struct runs_repair {
      * members; 0: it found something. */
     uint64_t settled_members;
     bool unsettled; /* the last walk left something to do */
-    struct {
-        uint32_t id;
-        uint64_t until_ms;
-    } avoid[AVOID_MAX];
-    size_t avoid_next;
 };
 
 struct walk {
@@ -218,18 +212,13 @@ static void repair_unfinished_runs(struct node *n)
 
 static void snapshot_cluster_state(struct node *n, struct view *v)
 {
-    const struct runs_repair *r = n->replicas->repair;
-    const uint64_t now = loop_now_ms(n->loop);
-
     v->leaving = runs_is_node_leaving(n);
     v->may_adopt = runs_may_adopt_ended_runs(n);
     v->len = v->leaving ? runs_list_possible_successors(n, v->ids)
                         : runs_list_replica_candidates(n, v->ids);
-    for (size_t k = 0; k < AVOID_MAX; k++) {
-        for (size_t i = 0; i < v->len && v->len > 1 && now < r->avoid[k].until_ms; i++) {
-            if (v->ids[i] == r->avoid[k].id) {
-                v->ids[i] = v->ids[--v->len];
-            }
+    for (size_t i = v->len; i > 0 && v->len > 1; i--) {
+        if (loop_now_ms(n->loop) < runs_get_contact(n, v->ids[i - 1])->avoided_until_ms) {
+            v->ids[i - 1] = v->ids[--v->len];
         }
     }
     v->want = v->len < n->settings.store.replicas - 1 ? v->len : n->settings.store.replicas - 1;
@@ -451,9 +440,7 @@ static void on_runs_moved(void *arg, const struct runs_moved *result)
     w->moved += result->done;
     r->ended -= r->ended > result->done ? result->done : 0; /* an estimate until the next count */
     if (result->refused != 0) {
-        r->avoid[r->avoid_next].id = result->refused;
-        r->avoid[r->avoid_next].until_ms = loop_now_ms(n->loop) + AVOID_MS;
-        r->avoid_next = (r->avoid_next + 1) % AVOID_MAX;
+        runs_get_contact(n, result->refused)->avoided_until_ms = loop_now_ms(n->loop) + AVOID_MS;
     }
     scope_timer_start(scope_of(w), &w->pause, per_s != 0 ? result->bytes * 1000 / per_s : 0, 0,
                       continue_repair_scan, w);
