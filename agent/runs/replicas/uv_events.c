@@ -28,6 +28,7 @@ int runs_init_replicas(struct node *n)
     list_init(&r->askings);
     list_init(&r->adoptions);
     map_init(&r->by_run, RUNS_MAX, sys_random_u64(), sys_random_u64());
+    r->given_up_log = (struct log_limit){ .period_ms = 60 * 1000, .burst = 1 };
     r->on_event = runs_process_job_event;
     r->on_refused = runs_yield_to_record;
     r->on_missing = runs_handle_missing_replica;
@@ -45,7 +46,6 @@ int runs_init_replicas(struct node *n)
 
 void runs_free_replicas(struct node *n)
 {
-    runs_log_given_up_runs(n, true);
     runs_replications_free(n);
     runs_senders_free(n);
     runs_free_contacts(n);
@@ -65,7 +65,6 @@ void runs_tick_replicas(struct node *n)
     runs_evictions_tick(n);
     runs_leave_tick(n);
     runs_expire_early_payloads(n);
-    runs_log_given_up_runs(n, false);
 }
 
 void runs_track_stored_run(struct node *n, const struct run *run)

@@ -104,8 +104,6 @@ void runs_act_on_merged_record(struct node *n, const struct job_replica *v);
  * record that wins over `come`. */
 void runs_reclaim_if_running(struct node *n, const struct run *come);
 void runs_delete_replica(struct node *n, struct ulid id);
-/* Logs one line for the runs that were given up, once no more follow, or with `is_final` now. */
-void runs_log_given_up_runs(struct node *n, bool is_final);
 
 /* -- uv_failover.c -- */
 

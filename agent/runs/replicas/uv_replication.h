@@ -159,11 +159,7 @@ struct runs_replicas {
         bool lacks_answer; /* a silent member is still waited for */
         size_t calls;      /* questions under way */
     } lost_placements;
-    struct { /* uv_yield.c: runs that were given up, and are not in the log yet */
-        uint64_t count, first_ms, last_ms;
-        struct ulid first;
-        uint32_t owner, epoch; /* of the first run's winning record */
-    } given_up;
+    struct log_limit given_up_log; /* uv_yield.c */
     /* uv_refused.c: the last runs that this node has refused, and whose records may still reach a
      * replica node. When the array is full, the oldest run is overwritten. */
     struct {

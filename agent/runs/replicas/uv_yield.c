@@ -12,8 +12,6 @@
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
 
-enum { LOG_QUIET_MS = 2000, LOG_LATEST_MS = 60 * 1000 };
-
 /* Removes the directories of the run's ended attempts. A live attempt's directory is removed when
  * that attempt ends. A queued run has none, and asking anyway costs the launcher a process. */
 static void remove_attempt_dirs(struct node *n, const struct run *own)
@@ -53,40 +51,17 @@ static void forward_winning_record(struct node *n, const struct run *winner, con
     }
 }
 
-static void count_given_up_run(struct node *n, const struct run *winner)
+static void log_given_up_run(struct node *n, const struct run *winner)
 {
-    struct runs_replicas *r = n->replicas;
-
-    r->given_up.last_ms = loop_now_ms(n->loop);
-    if (r->given_up.count++ == 0) {
-        r->given_up.first_ms = r->given_up.last_ms;
-        r->given_up.first = winner->id;
-        r->given_up.owner = run_owner(winner);
-        r->given_up.epoch = winner->epoch;
-    }
-}
-
-void runs_log_given_up_runs(struct node *n, bool is_final)
-{
-    struct runs_replicas *r = n->replicas;
-    const uint64_t now = loop_now_ms(n->loop);
+    const char *name = member_get_name(n, run_owner(winner));
     char id[ULID_TEXT_CAP];
+    unsigned unlogged = 0;
 
-    if (r->given_up.count == 0 || (!is_final && now - r->given_up.last_ms < LOG_QUIET_MS &&
-                                   now - r->given_up.first_ms < LOG_LATEST_MS)) {
-        return;
+    if (log_limit_ok(&n->replicas->given_up_log, loop_now_ms(n->loop), &unlogged)) {
+        log_warn("run %s now belongs to '%s' (epoch %u): this node drops it (further such runs "
+                 "are not logged for a minute)",
+                 base_id_text(winner->id, id), name != NULL ? name : "another node", winner->epoch);
     }
-    const char *name = member_get_name(n, r->given_up.owner);
-    name = name != NULL ? name : "another node";
-    if (r->given_up.count == 1) {
-        log_warn("run %s now belongs to '%s' (epoch %u): this node drops it",
-                 base_id_text(r->given_up.first, id), name, r->given_up.epoch);
-    } else {
-        log_warn(
-            "%llu runs now belong to other nodes, such as run %s to '%s': this node drops them",
-            (unsigned long long)r->given_up.count, base_id_text(r->given_up.first, id), name);
-    }
-    r->given_up.count = 0;
 }
 
 void runs_give_up_ownership(struct node *n, const struct job_replica *v)
@@ -106,7 +81,7 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
     } else if (!runs_is_node_leaving(n) && !stands->is_deleted &&
                job_core_run(get_run_queue(n), stands->id, &now)) {
         log_debug("run %s is given up (epoch %u)", base_id_text(stands->id, id), stands->epoch);
-        count_given_up_run(n, stands);
+        log_given_up_run(n, stands);
     }
     if (job_core_run(get_run_queue(n), stands->id, &now)) {
         const struct runs_remote *r = runs_find_remote_attempt(n, stands->id);
