@@ -103,15 +103,6 @@ void runs_expire_early_payloads(struct node *n)
 
 /* ---- arriving payloads and records ---- */
 
-int runs_keep_early_payload(struct node *n, struct ulid id, const char *spool_name)
-{
-    char name[ULID_TEXT_CAP];
-
-    (void)add_or_renew_early_payload(n, id);
-    return renameat(n->dirs.spool, spool_name, n->dirs.ahead, base_id_text(id, name)) == 0 ? 0
-                                                                                           : -errno;
-}
-
 void runs_begin_storing_early_payload(struct node *n, struct ulid id)
 {
     add_or_renew_early_payload(n, id)->storing++;
@@ -172,8 +163,15 @@ int runs_store_replica_file(struct node *n, struct ulid id, uint32_t attempt, st
                             const char *spool_name)
 {
     char dir[SANDBOX_DIR_CAP];
-    int rc = str_eqs(file, "payload") ? runs_keep_early_payload(n, id, spool_name) : -EINVAL;
+    int rc = -EINVAL;
 
+    if (str_eqs(file, "payload")) {
+        char name[ULID_TEXT_CAP];
+        (void)add_or_renew_early_payload(n, id);
+        rc = renameat(n->dirs.spool, spool_name, n->dirs.ahead, base_id_text(id, name)) == 0
+                 ? 0
+                 : -errno;
+    }
     for (size_t i = 0; i < OUTPUT_FILES && rc == -EINVAL; i++) {
         if (str_eqs(file, files_output_names[i])) {
             sandbox_dir_name(id, attempt, dir);

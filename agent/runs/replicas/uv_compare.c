@@ -33,25 +33,30 @@ void runs_begin_replica_comparison(struct node *n)
     runs_outbox_scan(n, JOB_OUTBOX_OPEN, verify_outbox_ownership, end_outbox_scan);
 }
 
-bool runs_is_replica_comparison_done(struct node *n)
+bool runs_has_open_comparison(const struct node *n, bool awaits_absent)
 {
-    const struct runs_replicas *r = n->replicas;
-
-    if (r->outbox_scans != 0 || r->yielding != 0 || r->lost_placements.calls != 0 ||
-        (r->lost_placements.are_possible && r->lost_placements.lacks_answer)) {
-        return false;
-    }
     /* Backwards, because the responses come in the list's order. */
     for (struct list *pos = n->replicas->list.prev; pos != &n->replicas->list; pos = pos->prev) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         for (unsigned i = 0; i < c->n; i++) {
-            if (c->to[i].comparison == RUNS_COMPARISON_ASKED &&
-                member_find_live_by_id(n, c->to[i].id) != NULL) {
-                return false;
+            const struct runs_replication_at *h = &c->to[i];
+            const bool is_under_way =
+                h->comparison == RUNS_COMPARISON_ASKED && member_find_live_by_id(n, h->id) != NULL;
+            if (is_under_way || (awaits_absent && h->comparison != RUNS_COMPARISON_NONE)) {
+                return true;
             }
         }
     }
-    return true;
+    return n->replicas->yielding != 0;
+}
+
+bool runs_is_replica_comparison_done(struct node *n)
+{
+    const struct runs_replicas *r = n->replicas;
+
+    return r->outbox_scans == 0 && r->lost_placements.calls == 0 &&
+           !(r->lost_placements.are_possible && r->lost_placements.lacks_answer) &&
+           !runs_has_open_comparison(n, false);
 }
 
 bool runs_is_stored_run_held(const struct node *n, struct ulid id)

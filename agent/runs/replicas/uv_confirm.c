@@ -49,14 +49,9 @@ static bool is_ownership_certain(const struct confirmation *x)
     if (unconfirmed != 0 && loop_now_ms(n->loop) - x->since_ms < silence_ms) {
         return false;
     }
-    if (x->is_start && confirmed == 0 && c != NULL && c->n != 0) {
-        const uint32_t next = runs_pick_next_replica_node(c, 0);
-        if (next != 0) {
-            runs_replication_add_node(n, x->id, next);
-        }
-        if (next != 0 || unconfirmed != 0) {
-            return false;
-        }
+    if (x->is_start && confirmed == 0 && c != NULL && c->n != 0 &&
+        (runs_add_next_replica_node(n, x->id) || unconfirmed != 0)) {
+        return false;
     }
     return fitness_confirm_majority(n, confirmed != 0 && unconfirmed == 0 ? 0 : x->since_ms);
 }

@@ -181,10 +181,9 @@ static bool is_replica_current(const struct node *n, uint32_t replica_node,
                                const struct job_replica_hash *replica)
 {
     struct runs_replication *c = runs_replication_find(n, replica->id);
-    const struct runs_replication_at *h =
-        c != NULL && !c->ended ? runs_replication_find_node(c, replica_node) : NULL;
+    const struct runs_replication_at *h = runs_replication_find_node(c, replica_node);
 
-    return h != NULL && !h->drop && replica->hash != 0 &&
+    return h != NULL && !c->ended && !h->drop && replica->hash != 0 &&
            runs_replication_get_hash(c) == replica->hash;
 }
 

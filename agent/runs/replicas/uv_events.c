@@ -78,8 +78,7 @@ static void resume_attempts_if_confirmed(void *arg)
 {
     struct node *n = arg;
 
-    if ((runs_are_all_replicas_confirmed(n) && n->replicas->yielding == 0) ||
-        fitness_is_member_search_over(n)) {
+    if (!runs_has_open_comparison(n, true) || fitness_is_member_search_over(n)) {
         executor_adopt(n);
     } else {
         scope_timer_start(&n->scope, &n->replicas->resume, RESUME_TICK_MS, 0,

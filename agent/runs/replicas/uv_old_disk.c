@@ -31,7 +31,7 @@ struct runs_old_disk {
     uint64_t came_ms;    /* when a member last joined or restarted */
     bool is_searching;   /* the members are being asked about `questions` */
     size_t questions_len;
-    struct inquiry *questions; /* PEER_MSG_CHECK_MAX of them; NULL until the first */
+    struct inquiry questions[PEER_MSG_CHECK_MAX];
     size_t compared_len;
     uint32_t compared[COMPARISONS_MAX];
 };
@@ -178,9 +178,6 @@ static void add_run_to_search(struct node *n, const struct run *run)
 {
     struct runs_old_disk *x = n->replicas->old_disk;
 
-    if (x->questions == NULL) {
-        x->questions = scope_alloc(&n->scope, PEER_MSG_CHECK_MAX * sizeof *x->questions, NULL);
-    }
     if (!x->is_searching && x->questions_len < PEER_MSG_CHECK_MAX) {
         x->questions[x->questions_len] = inquiry_make_question(run);
         x->questions[x->questions_len++].takes_any_record = true;

@@ -45,7 +45,7 @@ static void poll_confirmations(void *arg)
 static bool send_owed_record(struct node *n, const struct run *run, uint32_t member)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
-    struct runs_replication_at *h = c != NULL ? runs_replication_find_node(c, member) : NULL;
+    struct runs_replication_at *h = runs_replication_find_node(c, member);
 
     if (h != NULL) {
         return !h->drop; /* the entry has a record that is at least as new */

@@ -139,6 +139,8 @@ void runs_serve_digest(struct node *n, struct query *q, uint32_t asker, struct s
 /* -- uv_compare.c -- */
 
 void runs_begin_replica_comparison(struct node *n);
+/* Is a response awaited, or being stored? With awaits_absent, also one that has failed to come. */
+bool runs_has_open_comparison(const struct node *n, bool awaits_absent);
 bool runs_is_replica_comparison_done(struct node *n);
 
 /* -- uv_duplicate.c -- */

@@ -72,16 +72,6 @@ struct view {
 
 /* ---- unfinished runs ---- */
 
-static void add_replica_node(struct node *n, struct ulid id)
-{
-    struct runs_replication *c = runs_replication_find(n, id);
-    const uint32_t next = c != NULL ? runs_pick_next_replica_node(c, 0) : 0;
-
-    if (next != 0) {
-        runs_replication_add_node(n, id, next);
-    }
-}
-
 /* Hashes what the check of the unfinished runs depends on, besides the runs. */
 static uint64_t hash_usable_members(const struct node *n, const uint32_t *good, size_t len,
                                     size_t takers)
@@ -204,7 +194,7 @@ static void repair_unfinished_runs(struct node *n)
         }
     }
     for (size_t i = 0; i < len; i++) {
-        add_replica_node(n, ids[i]);
+        (void)runs_add_next_replica_node(n, ids[i]);
     }
 }
 

@@ -30,7 +30,7 @@ struct runs_replication *runs_replication_find(const struct node *n, struct ulid
 struct runs_replication_at *runs_replication_find_node(struct runs_replication *c,
                                                        uint32_t replica_node)
 {
-    for (unsigned i = 0; i < c->n; i++) {
+    for (unsigned i = 0; c != NULL && i < c->n; i++) {
         if (c->to[i].id == replica_node) {
             return &c->to[i];
         }
@@ -226,7 +226,9 @@ static bool is_replica_node(struct runs_replication *c, uint32_t id)
     return h != NULL && runs_is_replica_node_in_record(h);
 }
 
-uint32_t runs_pick_next_replica_node(struct runs_replication *c, uint32_t failed)
+/* Returns the most preferred node for a replica of the run that does not have one yet, or 0. If the
+ * node `failed` is among the preferred nodes, only those after it are considered. */
+static uint32_t pick_next_replica_node(struct runs_replication *c, uint32_t failed)
 {
     struct node *n = c->node;
     uint32_t order[RUN_REPLICA_NODES_MAX];
@@ -476,7 +478,7 @@ void runs_replication_on_failure(struct runs_replication_at *h)
         return;
     }
     runs_dequeue_replica_send(h);
-    uint32_t next = runs_pick_next_replica_node(c, h->id);
+    uint32_t next = pick_next_replica_node(c, h->id);
     if (next != 0) {
         CODE_PROBE(replica_node_replaced_in_acceptance);
         *h = (struct runs_replication_at){ .copy = c, .id = next, .is_listed = true };
@@ -601,7 +603,7 @@ void runs_replicate_changed_record(struct node *n, const struct run *run)
     c->owes_result = ended;
     if (c->n != 0) {
         serialize_record(c, run);
-        queue_send_to_all_replicas(c, ended);
+        queue_send_to_all_replicas(c, ended || c->adopted);
     } else if (ended) {
         runs_replication_free(c);
     } else {
@@ -674,16 +676,8 @@ void runs_replicate_adopted_run(struct node *n, const struct run *run)
     struct runs_replication *c = runs_replication_find(n, run->id);
 
     c = c != NULL ? c : runs_replication_new(n, run, false);
-    if (c->ended) { /* the entry was made by create_temporary_replication(), only to send the
-                       replica once */
-        c->ended = false;
-        n->replicas->pending--;
-    }
-    sync_replica_nodes(c, run, false);
-    if (c->n != 0) {
-        serialize_record(c, run);
-        queue_send_to_all_replicas(c, true);
-    }
+    c->adopted = true;
+    runs_replicate_changed_record(n, run);
 }
 
 /* A former replica node must hear of that at once. If it has the end without the result, it would
@@ -733,6 +727,7 @@ void runs_announce_adoption(struct node *n, const struct run *run, const struct 
         }
         runs_replication_send_record(n, run, id);
         struct runs_replication *c = runs_replication_find(n, run->id);
+        INSIST(c != NULL);
         struct runs_replication_at *h = runs_replication_find_node(c, id);
         c->adopted = true;
         if (h != NULL && run_is_ended(run)) {
@@ -781,6 +776,17 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
         n->replicas->changed = n->replicas->changed || run_is_batch(&run);
         n->replicas->on_event(n, &ev);
     }
+}
+
+bool runs_add_next_replica_node(struct node *n, struct ulid id)
+{
+    struct runs_replication *c = runs_replication_find(n, id);
+    const uint32_t next = c != NULL ? pick_next_replica_node(c, 0) : 0;
+
+    if (next != 0) {
+        runs_replication_add_node(n, id, next);
+    }
+    return next != 0;
 }
 
 /* Finds or creates the replication state of an ended run. Returns NULL if the run has been retried
@@ -849,23 +855,14 @@ void runs_abandon_replica_move(struct node *n, const struct run *run)
 bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_t replica_node)
 {
     struct runs_replication *c = runs_replication_find(n, id);
-    const struct runs_replication_at *h =
-        c != NULL ? runs_replication_find_node(c, replica_node) : NULL;
+    const struct runs_replication_at *h = runs_replication_find_node(c, replica_node);
 
     return c == NULL || (h != NULL && h->has && !h->dirty && !h->sending && !h->drop);
 }
 
-static bool lacks_room(struct runs_replication *c, uint32_t replica_node)
-{
-    const struct runs_replication_at *h =
-        c != NULL ? runs_replication_find_node(c, replica_node) : NULL;
-
-    return h != NULL && h->lacks_room && !h->drop;
-}
-
 bool runs_replication_lacks_room(const struct node *n, struct ulid id, uint32_t replica_node)
 {
-    return lacks_room(runs_replication_find(n, id), replica_node);
+    return runs_keep_nodes_with_room(n, id, &replica_node, 1, &(uint32_t){ 0 }) == 0;
 }
 
 size_t runs_keep_nodes_with_room(const struct node *n, struct ulid id, const uint32_t *ids,
@@ -875,7 +872,8 @@ size_t runs_keep_nodes_with_room(const struct node *n, struct ulid id, const uin
     size_t kept = 0;
 
     for (size_t i = 0; i < len; i++) {
-        if (!lacks_room(c, ids[i])) {
+        const struct runs_replication_at *h = runs_replication_find_node(c, ids[i]);
+        if (h == NULL || !h->lacks_room || h->drop) {
             ret[kept++] = ids[i];
         }
     }
@@ -944,9 +942,9 @@ static void replace_lost_replica_node(struct node *n, uint32_t id)
     for (struct list *pos = n->replicas->list.prev;
          pos != &n->replicas->list;) { /* backwards, because new runs are at the end */
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
-        struct runs_replication_at *h = runs_replication_find_node(c, id);
+        struct runs_replication_at *h = c->run != NULL ? runs_replication_find_node(c, id) : NULL;
         pos = pos->prev;
-        if (h != NULL && c->run != NULL && !h->has) {
+        if (h != NULL && !h->has) {
             runs_replication_on_failure(h);
             pos = n->replicas->list.prev; /* start over: the next entry may have been freed */
         }
@@ -971,19 +969,6 @@ void runs_replication_on_member_changed(struct node *n, uint32_t id, bool came)
         }
     }
     runs_resume_sending_to_node(n, id);
-}
-
-bool runs_are_all_replicas_confirmed(const struct node *n)
-{
-    LIST_EACH (pos, &n->replicas->list) {
-        const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
-        for (unsigned i = 0; i < c->n; i++) {
-            if (c->to[i].dirty || c->to[i].sending) {
-                return false;
-            }
-        }
-    }
-    return true;
 }
 
 void runs_replications_free(struct node *n)

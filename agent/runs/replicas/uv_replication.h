@@ -226,9 +226,8 @@ void runs_announce_adoption(struct node *n, const struct run *run, const struct 
 /* Counts the runs for which a live node has not yet confirmed its initial copy of the run, or the
  * news that this node has adopted the run. */
 size_t runs_replication_count_unsent(const struct node *n);
-/* Returns the most preferred node for a replica of the run that does not have one yet, or 0. If the
- * node `failed` is among the preferred nodes, only those after it are considered. */
-uint32_t runs_pick_next_replica_node(struct runs_replication *c, uint32_t failed);
+/* Adds the most preferred node that has no replica yet. Returns false if there is none. */
+bool runs_add_next_replica_node(struct node *n, struct ulid id);
 /* Adds a replica node to an unfinished run. Does nothing if the run
  * has ended. */
 void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_node);
@@ -250,10 +249,9 @@ size_t runs_keep_nodes_with_room(const struct node *n, struct ulid id, const uin
 void runs_drop_replica_on_node(struct node *n, const struct run *run, uint32_t replica_node);
 void runs_replication_tick(struct node *n);
 void runs_replication_on_member_changed(struct node *n, uint32_t id, bool came);
-/* Have all replica nodes confirmed the newest record of every run? */
-bool runs_are_all_replicas_confirmed(const struct node *n);
 void runs_replications_free(struct node *n);
 struct runs_replication *runs_replication_find(const struct node *n, struct ulid id);
+/* c may be NULL. */
 struct runs_replication_at *runs_replication_find_node(struct runs_replication *c,
                                                        uint32_t replica_node);
 /* Fills c->record from the queue if it is empty. Returns false if the run is not there. */
@@ -307,9 +305,6 @@ struct peer_link runs_find_payload_source_output(const struct runs_submit_args *
 /* -- uv_ahead.c -- */
 void runs_early_payloads_init(struct node *n);
 void runs_expire_early_payloads(struct node *n);
-/* Keeps spool/`spool_name` as the payload of a run whose record is to follow. Returns 0 or -Exxx.
- */
-int runs_keep_early_payload(struct node *n, struct ulid id, const char *spool_name);
 /* Call these two functions before and after the store writes a record whose payload was sent ahead
  * of it. */
 void runs_begin_storing_early_payload(struct node *n, struct ulid id);

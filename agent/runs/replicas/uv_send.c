@@ -202,9 +202,7 @@ void runs_dequeue_replica_send(struct runs_replication_at *h)
 
 static struct runs_replication_at *find_replica_state(struct sender *s, struct ulid id)
 {
-    struct runs_replication *c = runs_replication_find(s->node, id);
-
-    return c != NULL ? runs_replication_find_node(c, s->id) : NULL;
+    return runs_replication_find_node(runs_replication_find(s->node, id), s->id);
 }
 
 /* ---- large files, ahead of the record ---- */
