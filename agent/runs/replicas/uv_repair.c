@@ -8,7 +8,6 @@
  *
  * A walk reads one small index row per run. Records and files are read only for runs that move.
  */
-#include <string.h>
 
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_ownership.h"

@@ -8,18 +8,12 @@
  *                             "none" (perhaps with the run's tombstone) or "accepting"
  */
 #include <errno.h>
-#include <fcntl.h>
-#include <stdio.h>
-#include <string.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/code_probe.h"
-#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 

@@ -18,7 +18,6 @@
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
-#include "common/sys/sys.h"
 
 enum { RECORD_MAX = 64 * 1024 };
 

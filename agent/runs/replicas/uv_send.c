@@ -16,7 +16,6 @@
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/backoff.h"
 #include "common/code_probe.h"
-#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
