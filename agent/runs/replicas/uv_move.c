@@ -27,6 +27,7 @@ struct item {
     struct runs_move move;
     bool active; /* the record was read, and the move has not been abandoned */
     struct run run;
+    struct run moved; /* the record with its new replica nodes */
 };
 
 struct moving {
@@ -37,7 +38,6 @@ struct moving {
     size_t pending; /* store and peer requests in flight */
     uint64_t deadline_ms;
     struct scope_timer poll;
-    struct run *runs; /* buffer for the records that store_replica_nodes() writes */
     size_t len;
     struct item v[];
 };
@@ -52,12 +52,6 @@ static void finish_moves_if_last_response(void *arg)
     }
 }
 
-static void copy_run_with_new_replica_nodes(const struct item *x, struct run *ret)
-{
-    *ret = x->run;
-    run_set_replica_nodes(ret, x->move.to, x->move.to_len);
-}
-
 /* ---- after the confirmations ---- */
 
 /* Tells former replica nodes to drop their replicas. The node that first accepted the run keeps its
@@ -65,58 +59,24 @@ static void copy_run_with_new_replica_nodes(const struct item *x, struct run *re
  * it returns, because it may have adopted the run. */
 static void drop_surplus_replicas(struct node *n, const struct item *x)
 {
-    struct run now;
+    const struct run *now = &x->moved;
 
-    copy_run_with_new_replica_nodes(x, &now);
     for (size_t i = 0; i < x->run.replica_nodes_len; i++) {
         const uint32_t id = x->run.replica_nodes[i];
         const struct member *m = member_find_live_by_id(n, id);
         const bool may_return =
-            roster_is_valid_replica_node(n, id) && !runs_is_in_local_queue(n, run_batch(&now));
+            roster_is_valid_replica_node(n, id) && !runs_is_in_local_queue(n, run_batch(now));
         if ((m == NULL && !may_return) ||
-            runs_id_list_contains(now.replica_nodes, now.replica_nodes_len, id)) {
+            runs_id_list_contains(now->replica_nodes, now->replica_nodes_len, id)) {
             continue;
         }
-        if (m != NULL && id != ulid_node(now.id)) {
-            runs_drop_replica_on_node(n, &now, id);
+        if (m != NULL && id != ulid_node(now->id)) {
+            runs_drop_replica_on_node(n, now, id);
         } else {
             /* Send the new record instead, which shows that node that it is no longer a replica
              * node. */
-            runs_replication_send_record(n, &now, id);
+            runs_replication_send_record(n, now, id);
         }
-    }
-}
-
-static void on_replica_nodes_stored(void *arg, int status)
-{
-    struct moving *m = arg;
-
-    for (size_t i = 0; i < m->len; i++) {
-        const struct item *x = &m->v[i];
-        if (x->active && x->move.kind == RUNS_MOVE_REPLICATE) {
-            runs_end_replica_move(m->node, x->run.id);
-            if (status == 0) {
-                drop_surplus_replicas(m->node, x);
-                m->result.done++;
-            }
-        }
-    }
-    finish_moves_if_last_response(m);
-}
-
-static void store_replica_nodes(struct moving *m)
-{
-    size_t len = 0;
-
-    for (size_t i = 0; i < m->len; i++) {
-        if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_REPLICATE) {
-            copy_run_with_new_replica_nodes(&m->v[i], &m->runs[len++]);
-        }
-    }
-    if (len != 0) {
-        m->pending++;
-        base_asked(job_store_set_replica_nodes(m->node->store, scope_of(m), m->runs, len,
-                                               on_replica_nodes_stored, m));
     }
 }
 
@@ -125,29 +85,34 @@ static bool should_send_large_files(const struct item *x)
     return x->move.kind == RUNS_MOVE_HAND_OVER || x->move.kind == RUNS_MOVE_SEND_FILES;
 }
 
-static void on_file_confirmations_stored(void *arg, int status)
+static void on_confirmation_stored(void *arg, int status)
 {
     const struct item *x = arg;
 
-    if (x->move.kind == RUNS_MOVE_SEND_FILES) {
+    if (x->move.kind != RUNS_MOVE_HAND_OVER) {
         runs_end_replica_move(x->all->node, x->run.id);
         x->all->result.done += status == 0 ? 1 : 0;
+    }
+    if (x->move.kind == RUNS_MOVE_REPLICATE && status == 0) {
+        drop_surplus_replicas(x->all->node, x);
     }
     finish_moves_if_last_response(x->all);
 }
 
-/* Stores which node has confirmed each run's large files, so that they are sent only once. */
-static void store_file_confirmations(struct moving *m)
+/* Stores the new replica nodes, or which node has the large files, so that they are sent only once.
+ */
+static void store_confirmation(struct moving *m, struct item *x)
 {
-    for (size_t i = 0; i < m->len; i++) {
-        struct item *x = &m->v[i];
-        const bool has_files =
-            x->move.kind == RUNS_MOVE_SEND_FILES || runs_has_large_files(m->node, &x->run);
-        if (x->active && should_send_large_files(x) && has_files) {
-            m->pending++;
-            base_asked(job_store_note_files_sent(m->node->store, scope_of(m), x->run.id,
-                                                 x->move.to[0], on_file_confirmations_stored, x));
-        }
+    if (x->move.kind == RUNS_MOVE_REPLICATE) {
+        x->moved = x->run;
+        run_set_replica_nodes(&x->moved, x->move.to, x->move.to_len);
+        m->pending++;
+        base_asked(job_store_set_replica_nodes(m->node->store, scope_of(m), &x->moved, 1,
+                                               on_confirmation_stored, x));
+    } else if (x->move.kind == RUNS_MOVE_SEND_FILES || runs_has_large_files(m->node, &x->run)) {
+        m->pending++;
+        base_asked(job_store_note_files_sent(m->node->store, scope_of(m), x->run.id, x->move.to[0],
+                                             on_confirmation_stored, x));
     }
 }
 
@@ -226,8 +191,11 @@ static void poll_replica_acks(void *arg)
         return;
     }
     scope_timer_stop(&m->poll);
-    store_replica_nodes(m);
-    store_file_confirmations(m);
+    for (size_t i = 0; i < m->len; i++) {
+        if (m->v[i].active) {
+            store_confirmation(m, &m->v[i]);
+        }
+    }
     hand_over_runs(m);
     finish_moves_if_last_response(m);
 }
@@ -309,7 +277,6 @@ void runs_move_ended_runs(struct node *n, const struct runs_move *moves, size_t 
     m->fn = fn;
     m->arg = arg;
     m->len = m->pending = len;
-    m->runs = scope_alloc(scope_of(m), len * sizeof *m->runs, NULL);
     for (size_t i = 0; i < len; i++) {
         m->v[i].all = m;
         m->v[i].move = moves[i];
