@@ -482,9 +482,15 @@ void duties_pass_second(void)
     check_progress();
 }
 
+/* The cancel has to come first, even if the run fails over to a node whose clock is ahead. */
+static unsigned get_cancelled_delay_s(void)
+{
+    return CANCELLED_DELAY_S + (unsigned)(virtual_get_clock_skew_us() / SECOND_US);
+}
+
 void duties_prepare(struct virtual_host *h)
 {
-    static const unsigned delays_s[] = { DUTIES_DELAY_S, CANCELLED_DELAY_S, FAR_DELAY_S };
+    const unsigned delays_s[] = { DUTIES_DELAY_S, get_cancelled_delay_s(), FAR_DELAY_S };
 
     virtual_jobs.write_permille = 1000;
     struct duty *d = submit_run(h, PLAIN, 0);
@@ -516,7 +522,7 @@ void duties_withdraw_runs(void)
     const struct duty *end = all.runs + all.runs_len;
 
     for (struct duty *d = all.runs + all.prepared; d < end; d++) {
-        while (d->delay_s == CANCELLED_DELAY_S && is_owed(d)) {
+        while (d->delay_s == get_cancelled_delay_s() && is_owed(d)) {
             duties_pass_second();
             try_cancel(d);
         }
