@@ -113,6 +113,9 @@ struct job_replica {
      * or our own unended record (our disk was restored from a backup). */
     bool own;
     bool gone; /* delete the replica, for example because the run was not accepted after all */
+    /* This node is leaving, so `gone` does not delete an ended run's replica. A missing former
+     * owner may be owed that record, and would go on counting this node if both returned. */
+    bool keeps_surplus;
     bool has_large_files; /* the run has ended with output or results that a replica may lack */
     struct str spec;      /* the run's effective document, normalised */
     struct str payload;   /* only a small payload; a large one is kept in a file */

@@ -192,3 +192,28 @@ SCENARIO(one_new_node_does_not_replace_two_missing_nodes)
     assert_int_equal(roster_count_replica_nodes(virtual_hosts[0].node), 4);
     virtual_cluster_stop();
 }
+
+/* n1 adopts n0's runs in its first leave, and its replicas of them are surplus in the second. */
+SCENARIO(a_former_owner_hears_from_a_replica_node_that_has_left_and_rejoined)
+{
+    begin_cluster(4, "");
+    complete_runs(1);
+    script_power_off(0);
+    for (unsigned leaves = 0; leaves < 2; leaves++) {
+        script_pass(10);
+        virtual_node_hand_over(&virtual_hosts[1]);
+        SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[1]));
+        virtual_node_start(&virtual_hosts[1]);
+    }
+    script_pass(10);
+    virtual_node_start(&virtual_hosts[0]);
+    script_pass(30);
+    for (size_t i = 0; i < RUNS; i++) {
+        unsigned owners = 0;
+        for (size_t host = 0; host < 4; host++) {
+            owners += script_owns_run(host, runs[i]);
+        }
+        assert_int_equal(owners, 1);
+    }
+    virtual_cluster_stop();
+}

@@ -420,9 +420,9 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         v->said = JOB_REPLICA_KEPT;
         return 0;
     }
-    /* A replica is never surplus on the node that keeps the run's large files. */
+    /* A replica is never surplus on a leaving node, or on the node that keeps its large files. */
     if (v->gone && !(r == 0 && job_replica_is_same_end(&have, &v->run) &&
-                     job_db_keeps_large_files(db, &have.id))) {
+                     (v->keeps_surplus || job_db_keeps_large_files(db, &have.id)))) {
         v->said = JOB_REPLICA_KEPT;
         v->dropped = true;
         r = r == -ENOENT ? 0 : r != 0 ? r : replica_delete(db, &have);

@@ -220,6 +220,7 @@ static void serve_records(struct node *n, struct query *q, struct str from, stru
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
         v->is_forwarded = run_owner(&v->run) != x->from;
+        v->keeps_surplus = runs_is_node_leaving(n);
         v->has_large_files = runs_has_large_files(n, &v->run);
         files = files || is_payload_sent_ahead(v);
         if (is_payload_sent_ahead(v)) {

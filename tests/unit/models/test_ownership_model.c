@@ -496,6 +496,8 @@ static void drop_surplus_replica(const struct play *p, struct world *w, unsigned
         (theirs.epoch == mine.epoch && theirs.owner != i) ||
         (theirs.owner != i && join(mine, theirs).bits == theirs.bits)) {
         receive(p, w, i, theirs, false);
+    } else if (w->node[k].status == LEAVING && theirs.ended_in == mine.ended_in) {
+        receive(p, w, k, mine, false);
     } else {
         w->record[k].bits = 0;
         w->node[k].unsent = w->node[k].owed = 0;
