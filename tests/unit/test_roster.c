@@ -41,7 +41,8 @@ TEST(replicas_go_to_other_zones_first)
 TEST(a_row_is_read_as_it_was_written)
 {
     AUTO_BUF struct buf out = BUF_INIT(ROSTER_ROW_BYTES);
-    const struct roster_row row = { ROSTER_LEAVING, false, 77, "eu-1", "10.0.0.1:7946", 4,
+    const uint64_t clock = UINT64_C(1790000000000) << 16 | 1; /* beyond what a double holds */
+    const struct roster_row row = { ROSTER_LEAVING, false, 77, "eu-1", "10.0.0.1:7946", 4, clock,
                                     true,           7,     5,  6 };
     struct roster_row got;
 
@@ -49,6 +50,7 @@ TEST(a_row_is_read_as_it_was_written)
     assert_int_equal(roster_row_parse(buf_str(&out), &got, NULL), 0);
     assert_int_equal(got.state, ROSTER_LEAVING);
     assert_true(got.disk == 77 && got.is_restored && got.dropped_us == 5 && got.repaired_us == 6);
+    assert_int_equal(got.job_clock, clock);
     assert_string_equal(got.zone, "eu-1");
     assert_string_equal(got.address, row.address);
     assert_int_equal(roster_row_parse(STR("{\"state\":\"asleep\"}"), &got, NULL), -EINVAL);
