@@ -165,13 +165,12 @@ void digest_ctx_final(struct digest_ctx *c, struct digest *ret)
     *ret = d;
 }
 
-int digest_of(enum digest_algo algo, const void *p, size_t n, struct digest *ret)
+void digest_of(enum digest_algo algo, const void *p, size_t n, struct digest *ret)
 {
     REQUIRE(digest_len(algo) != 0);
     struct digest d = { .algo = algo };
     INSIST(EVP_Q_digest(NULL, digest_algo_name(algo), NULL, n != 0 ? p : "", n, d.b, NULL) == 1);
     *ret = d;
-    return 0;
 }
 
 static const struct {

@@ -57,8 +57,8 @@ void digest_ctx_update(struct digest_ctx *c, const void *p, size_t n);
 /* The digest of all that was fed since the last reset; the context is then reset. */
 void digest_ctx_final(struct digest_ctx *c, struct digest *ret);
 
-/* One-shot. Returns 0. */
-int digest_of(enum digest_algo algo, const void *p, size_t n, struct digest *ret);
+/* One-shot. */
+void digest_of(enum digest_algo algo, const void *p, size_t n, struct digest *ret);
 
 /* HMAC (RFC 2104) over the pieces put together; for signatures that others make. SHA-1 is there for
  * senders that know nothing newer; as an HMAC it still stands. */

@@ -404,7 +404,7 @@ void login_name_caller(const struct login_issuer *issuer, const struct jwt *t,
     if (!is_changed) {
         return;
     }
-    (void)digest_of(DIGEST_SHA256, name.p, name.n, &hash);
+    digest_of(DIGEST_SHA256, name.p, name.n, &hash);
     char *end = dst + (len < KEPT_MAX ? len : KEPT_MAX);
     *end = '~';
     str_hex(end + 1, hash.b, HASH_BYTES);

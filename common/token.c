@@ -30,7 +30,7 @@ static bool has_mark(struct str s)
 static void check_of(const char *p, char ret[CHECK_LEN])
 {
     struct digest d;
-    (void)digest_of(DIGEST_SHA256, p, CHECKED_LEN, &d);
+    digest_of(DIGEST_SHA256, p, CHECKED_LEN, &d);
     uint32_t bits = ((uint32_t)d.b[0] << 12) | ((uint32_t)d.b[1] << 4) | (d.b[2] >> 4);
     for (unsigned i = 0; i < CHECK_LEN; i++) {
         ret[i] = letters[(bits >> (15 - 5 * i)) & 31];
@@ -76,7 +76,7 @@ int token_text_check(struct str text)
 void token_hash(struct str text, uint8_t ret[TOKEN_HASH_BYTES])
 {
     struct digest d;
-    (void)digest_of(DIGEST_SHA256, text.p, text.n, &d);
+    digest_of(DIGEST_SHA256, text.p, text.n, &d);
     memcpy(ret, d.b, TOKEN_HASH_BYTES);
 }
 

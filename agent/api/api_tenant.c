@@ -55,7 +55,7 @@ void api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_
     char hex[2 * 32 + 1];
     struct digest d;
 
-    (void)digest_of(DIGEST_SHA256, key.p, key.n, &d);
+    digest_of(DIGEST_SHA256, key.p, key.n, &d);
     str_hex(hex, d.b, 32);
     (void)snprintf(dst, API_TENANT_KEY_CAP, "tenant:%.128s:%s", prefix, hex);
 }

@@ -194,21 +194,11 @@ struct node {
 
 extern const struct node_part base_part;
 
-/* Checks the return code of queueing a request to the store, which cannot fail. */
-static inline void base_asked(int rc)
-{
-    INSIST(rc == 0);
-}
 bool base_is_self(const struct node *n, struct str name);
 /* Does this node only execute, and keep no data (node.role)? */
 static inline bool base_is_runner(const struct node *n)
 {
     return n->settings.node.role == SETTINGS_ROLE_RUNNER;
-}
-static inline const char *base_id_text(struct ulid id, char dst[ULID_TEXT_CAP])
-{
-    ulid_format(id, dst);
-    return dst;
 }
 /* Remembers the done() callback of a node_part.close() that takes several asynchronous steps. The
  * last step passes this struct to base_closed(). */

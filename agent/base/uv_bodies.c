@@ -12,7 +12,7 @@ int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct bod
     int rc = job_bodies_read(from->rows, (struct job_body_key){ id, JOB_BODY_PAYLOAD, 0 }, ret);
 
     for (size_t i = 0; rc == -ENOENT && i < ARRAY_LEN(dirs); i++) {
-        rc = body_of_file(dirs[i], base_id_text(id, name), ret);
+        rc = body_of_file(dirs[i], ulid_format(id, name), ret);
     }
     return rc;
 }

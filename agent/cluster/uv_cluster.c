@@ -94,7 +94,7 @@ uint32_t cluster_hash_node_name(struct str name)
 {
     struct digest d = { .algo = DIGEST_NONE };
 
-    INSIST(digest_of(DIGEST_SHA256, name.p, name.n, &d) == 0);
+    digest_of(DIGEST_SHA256, name.p, name.n, &d);
     return (uint32_t)d.b[0] << 24 | (uint32_t)d.b[1] << 16 | (uint32_t)d.b[2] << 8 | d.b[3];
 }
 

@@ -250,7 +250,6 @@ static bool may_begin(struct attempt *a)
 {
     struct node *n = a->node;
     struct err e = { .code = 0 };
-    char id[ULID_TEXT_CAP];
     bool stopping = attempt_is_own(a) ? n->draining || !fitness_may_start_runs(n)
                                       : n->executor->remote_attempts_stop_ms != 0;
 
@@ -288,7 +287,7 @@ static bool may_begin(struct attempt *a)
     if (supply_programs_fit(n, &a->run, a->doc->job, &e)) {
         return true;
     }
-    log_info("run %s returns to the queue to be placed again: %s", base_id_text(a->run.id, id),
+    log_info("run %s returns to the queue to be placed again: %s", ULID_TEXT(a->run.id),
              err_text(&e));
     attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_NODE_LOST,
                         err_text(&e));

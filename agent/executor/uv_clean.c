@@ -218,7 +218,7 @@ void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt)
 
     *o = (struct orphan){ .node = n, .run = id, .attempt = attempt };
     n->executor->checking++;
-    base_asked(job_store_get_known(n->store, scope_of(o), id, on_looked_up, o));
+    job_store_get_known(n->store, scope_of(o), id, on_looked_up, o);
 }
 
 /* ---- orphaned payloads ---- */
@@ -244,7 +244,7 @@ static void on_payload_looked_up(void *arg, int status, const struct run *run, b
 
     if (status == -ENOENT && attempt_find(n, p->run) == NULL &&
         !n->executor->owner->has(n, p->run) &&
-        fstatat(n->dirs.spool, base_id_text(p->run, id), &st, AT_SYMLINK_NOFOLLOW) == 0) {
+        fstatat(n->dirs.spool, ulid_format(p->run, id), &st, AT_SYMLINK_NOFOLLOW) == 0) {
         if (p->inode == 0) {
             p->inode = st.st_ino;
             scope_timer_start(scope_of(p), &p->timer, STRAY_MS, 0, look_up_payload, p);
@@ -262,7 +262,7 @@ static void look_up_payload(void *arg)
 {
     struct stray_payload *p = arg;
 
-    base_asked(job_store_get_known(p->node->store, scope_of(p), p->run, on_payload_looked_up, p));
+    job_store_get_known(p->node->store, scope_of(p), p->run, on_payload_looked_up, p);
 }
 
 static void check_payload(struct node *n, struct ulid run)

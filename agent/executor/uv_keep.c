@@ -61,11 +61,10 @@ void attempt_set_payload(struct attempt *a, struct str bytes)
 
 int attempt_open_payload(const struct attempt *a, struct body *ret)
 {
-    char id[ULID_TEXT_CAP];
     struct str bytes;
 
     if (!body_bytes(&a->payload, &bytes)) {
-        return body_of_file(a->node->dirs.spool, base_id_text(a->run.id, id), ret);
+        return body_of_file(a->node->dirs.spool, ULID_TEXT(a->run.id), ret);
     }
     body_of_bytes(bytes, ret);
     return 0;

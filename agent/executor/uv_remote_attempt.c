@@ -133,7 +133,6 @@ static bool adopt(struct node *n, const struct peer_about *about, struct str own
     struct attempt *a = attempt_match(n, about->id, about->attempt);
     AUTO_BUF struct buf note = BUF_INIT(2 * PEER_MSG_MAX);
     char name[SANDBOX_DIR_CAP];
-    char text[ULID_TEXT_CAP];
 
     if (a == NULL || attempt_is_own(a) || a->unwanted || a->run.epoch >= about->epoch ||
         owner.n >= sizeof a->owner) {
@@ -141,7 +140,7 @@ static bool adopt(struct node *n, const struct peer_about *about, struct str own
     }
     (void)str_copy(a->owner, sizeof a->owner, owner);
     log_info("run %s, which executes on this node, is now owned by node '%s' (epoch %u)",
-             base_id_text(a->run.id, text), a->owner, about->epoch);
+             ULID_TEXT(a->run.id), a->owner, about->epoch);
     a->run.epoch = about->epoch;
     a->reported = false;
     a->report.gathered = false; /* the new owner needs all files again */
@@ -212,7 +211,7 @@ void remote_attempt_over(struct attempt *a)
     note_remove(a);
     /* Keep the payload if the local queue owns the run now. */
     if (!n->executor->owner->has(n, a->run.id)) {
-        files_remove(n->dirs.spool, base_id_text(a->run.id, id));
+        files_remove(n->dirs.spool, ulid_format(a->run.id, id));
     }
     attempt_drop_output(a);
     if (!a->output_is_row) {
@@ -299,7 +298,6 @@ static void prepare(struct attempt *a)
 static void on_payload(void *arg, int rc, const char *why)
 {
     struct attempt *a = arg;
-    char id[ULID_TEXT_CAP];
 
     a->fetch = NULL;
     if (rc == 0) {
@@ -307,7 +305,7 @@ static void on_payload(void *arg, int rc, const char *why)
         prepare(a);
         return;
     }
-    log_warn("cannot fetch the payload of run %s from node '%s': %s", base_id_text(a->run.id, id),
+    log_warn("cannot fetch the payload of run %s from node '%s': %s", ULID_TEXT(a->run.id),
              a->owner, why);
     if (rc == -ERANGE) {
         end_as(a, RUN_REASON_SANDBOX, false,
@@ -346,10 +344,9 @@ static bool link_copy(const struct attempt *a, const char *id)
 static void go_on(struct attempt *a)
 {
     struct node *n = a->node;
-    char id[ULID_TEXT_CAP];
     char target[64];
 
-    (void)base_id_text(a->run.id, id);
+    const char *id = ULID_TEXT(a->run.id);
     if (a->run.payload_bytes == 0 || body_exists(&a->payload) ||
         has_whole_payload(a, n->dirs.spool, id) || link_copy(a, id)) {
         prepare(a);

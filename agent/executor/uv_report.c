@@ -39,16 +39,15 @@ static void again(struct attempt *a, const char *why)
     uint64_t wait = backoff_get_pause_ms(a->tries + 1, AGAIN_MS, 32 * AGAIN_MS);
     uint64_t keep = get_result_keep_ms(n);
     const struct member *p = member_find(n, str_of(a->owner));
-    char id[ULID_TEXT_CAP];
 
     if (a->tries++ == 2) {
         log_warn("the result of run %s has not been accepted by node '%s' yet: %s",
-                 base_id_text(a->run.id, id), a->owner, why);
+                 ULID_TEXT(a->run.id), a->owner, why);
     }
     if (a->stage == ATTEMPT_ENDED && (p == NULL || !p->alive) && keep != 0 &&
         now - a->ended_ms > keep) {
         log_warn("the result of run %s is discarded: its owner node '%s' did not come back",
-                 base_id_text(a->run.id, id), a->owner);
+                 ULID_TEXT(a->run.id), a->owner);
         remote_attempt_over(a);
         return;
     }
@@ -273,7 +272,6 @@ static void put_file(struct attempt *a, size_t i)
     const struct http_call_events events = { .on_done = on_put, .arg = a, .scope = scope_of(a) };
     struct node *n = a->node;
     char dir[SANDBOX_DIR_CAP];
-    char id[ULID_TEXT_CAP];
     char target[128];
     uint64_t bytes = 0;
 
@@ -290,7 +288,7 @@ static void put_file(struct attempt *a, size_t i)
         return;
     }
     (void)snprintf(target, sizeof(target), "/v1/peer/output/%s?attempt=%u&file=%s",
-                   base_id_text(a->run.id, id), a->run.attempt, files_output_names[i]);
+                   ULID_TEXT(a->run.id), a->run.attempt, files_output_names[i]);
     a->report.putting = i;
     a->put = peer_put_file(n, a->owner, target, fd, bytes, &events);
     if (a->put == NULL) {

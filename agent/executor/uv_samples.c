@@ -195,7 +195,7 @@ void executor_samples(struct node *n, struct ulid run, uint32_t attempt, answer_
 
     q->id = run;
     q->attempt = attempt;
-    base_asked(job_store_get_record(n->store, scope_of(q), run, on_record, q));
+    job_store_get_record(n->store, scope_of(q), run, on_record, q);
 }
 
 void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NAME_CAP])

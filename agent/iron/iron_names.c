@@ -56,7 +56,7 @@ int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JO
     if (n != 0) {
         text[n++] = '-';
     }
-    (void)digest_of(DIGEST_SHA256, code.p, code.n, &hash);
+    digest_of(DIGEST_SHA256, code.p, code.n, &hash);
     str_hex(text + n, hash.b, HASH_BYTES);
     return str_copy(dst, RUN_JOB_CAP, str_of(text));
 }

@@ -249,6 +249,6 @@ void iron_task_retry(struct iron_call *c)
     if (iron_ok(c, iron_read_count(json_root(c->body), "delay", IRON_DELAY_MAX_S, &delay_s, &e),
                 &e)) {
         iron_ask(c, IRON_AS_CALLER, "POST", retried, "/v1/runs/%s/again?delay=%llu",
-                 base_id_text(c->run.id, id), (unsigned long long)delay_s);
+                 ulid_format(c->run.id, id), (unsigned long long)delay_s);
     }
 }

@@ -47,11 +47,9 @@ static int hash_value(const struct job *j, struct str value, char dst[DIGEST_TEX
     struct digest d;
 
     if (j->worker.per_key) {
-        const int rc = digest_of(DIGEST_SHA256, value.p, value.n, &d);
-        if (rc == 0) {
-            digest_hex(&d, dst)[STRONG_HASH_HEX] = '\0';
-        }
-        return rc;
+        digest_of(DIGEST_SHA256, value.p, value.n, &d);
+        digest_hex(&d, dst)[STRONG_HASH_HEX] = '\0';
+        return 0;
     }
     for (size_t i = 0; i < value.n; i++) {
         hash = (hash ^ (unsigned char)value.p[i]) * 16777619U;

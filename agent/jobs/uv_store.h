@@ -98,40 +98,40 @@ typedef void job_store_accept_fn(void *arg, int status, bool replayed, const str
  * with status 0 and `replayed` if request_hash is the same, otherwise with -EEXIST. -EALREADY: the
  * id is taken.
  */
-int job_store_accept_run(struct job_store *s, struct scope *scope, const struct run *run,
-                         const struct job *spec, struct str key, job_store_accept_fn *fn,
-                         void *arg);
+void job_store_accept_run(struct job_store *s, struct scope *scope, const struct run *run,
+                          const struct job *spec, struct str key, job_store_accept_fn *fn,
+                          void *arg);
 /* Updates an accepted run. With fn, the write is durable before fn is called. With fn NULL the
  * write is lazy: it starts within 50 ms unless a later put of the same run replaces it, and a
  * failure is only counted. Writes of one run keep their order. former: the record of the attempt
  * that ended when the run was requeued (kept for job_store_attempts()), or NULL. -ENOENT: no such
  * run. -ESTALE: the store has a newer (epoch, attempt). */
-int job_store_put_run(struct job_store *s, struct scope *scope, const struct run *run,
-                      const struct run *former, job_store_done_fn *fn, void *arg);
+void job_store_put_run(struct job_store *s, struct scope *scope, const struct run *run,
+                       const struct run *former, job_store_done_fn *fn, void *arg);
 
 /* job_store_get_run() reads a run that this node owns. spec is the run's effective document: its
  * own, or the job's at the run's revision. It is NULL if the job was deleted with its revisions.
  * After an error, run and spec are NULL. -EBADMSG: this version cannot read the document. */
 typedef void job_store_run_fn(void *arg, int status, const struct run *run, const struct job *spec);
-int job_store_get_run(struct job_store *s, struct scope *scope, struct ulid id,
-                      job_store_run_fn *fn, void *arg);
+void job_store_get_run(struct job_store *s, struct scope *scope, struct ulid id,
+                       job_store_run_fn *fn, void *arg);
 /* Like job_store_get_run(), but does not read the document, so an unreadable document is no error.
  * spec is NULL. */
-int job_store_get_record(struct job_store *s, struct scope *scope, struct ulid id,
-                         job_store_run_fn *fn, void *arg);
+void job_store_get_record(struct job_store *s, struct scope *scope, struct ulid id,
+                          job_store_run_fn *fn, void *arg);
 
 /* Like job_store_get_run(), and also gives the payload if it is stored as a row. The arguments are
  * valid during the callback. */
 typedef void job_store_whole_fn(void *arg, int status, const struct run *run,
                                 const struct job *spec, struct str payload);
-int job_store_get_whole(struct job_store *s, struct scope *scope, struct ulid id,
-                        job_store_whole_fn *fn, void *arg);
+void job_store_get_whole(struct job_store *s, struct scope *scope, struct ulid id,
+                         job_store_whole_fn *fn, void *arg);
 
 /* Like job_store_put_run(), for a retried run that moves to another revision of its job. spec
  * becomes the run's document in the same transaction. */
-int job_store_revise_run(struct job_store *s, struct scope *scope, const struct run *run,
-                         const struct run *former, const struct job *spec, job_store_done_fn *fn,
-                         void *arg);
+void job_store_revise_run(struct job_store *s, struct scope *scope, const struct run *run,
+                          const struct run *former, const struct job *spec, job_store_done_fn *fn,
+                          void *arg);
 
 /* How far a run's outbox (the call-backs and job starts that are due when it ends) is processed.
  * The column `outbox` of runs and replicas stores these numbers, so they must not change. */
@@ -146,19 +146,19 @@ enum job_outbox_change { JOB_OUTBOX_ADD, JOB_OUTBOX_MARK, JOB_OUTBOX_PUT };
 /* Like job_store_put_run(), for a run that has ended. Also adds the entries (at most
  * RUN_OUTBOX_MAX) to the run's outbox in the same transaction. fn gets the stored record, and no
  * spec. */
-int job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
-                      const struct run_outbox_entry *entries, size_t n, job_store_run_fn *fn,
-                      void *arg);
+void job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
+                       const struct run_outbox_entry *entries, size_t n, job_store_run_fn *fn,
+                       void *arg);
 /* Durably changes only the outbox of a run that this node owns. A later put does not undo the
  * change. fn gets the stored record, and no spec. -ENOENT. */
-int job_store_change_outbox(struct job_store *s, struct scope *scope, struct ulid id,
-                            enum job_outbox_change how, const struct run_outbox_entry *entries,
-                            size_t n, job_store_run_fn *fn, void *arg);
+void job_store_change_outbox(struct job_store *s, struct scope *scope, struct ulid id,
+                             enum job_outbox_change how, const struct run_outbox_entry *entries,
+                             size_t n, job_store_run_fn *fn, void *arg);
 
 /* Changes only the progress of an ended run that this node owns. -ENOENT; -EBUSY: the run has not
  * ended. */
-int job_store_set_progress(struct job_store *s, struct scope *scope, struct ulid id,
-                           const struct run_progress *progress, job_store_done_fn *fn, void *arg);
+void job_store_set_progress(struct job_store *s, struct scope *scope, struct ulid id,
+                            const struct run_progress *progress, job_store_done_fn *fn, void *arg);
 
 /* The live members, by the 32-bit node ids that records use. */
 struct job_store_members {
@@ -176,8 +176,8 @@ struct job_store_found {
 typedef void job_store_found_fn(void *arg, int status, struct job_store_found *found);
 /* Finds one page of runs; f->limit is 1 to JOB_STORE_LIST_MAX. If `members` is not NULL, the page
  * includes ended runs whose owner is gone and whose first live replica node is this node. */
-int job_store_find(struct job_store *s, struct scope *scope, const struct run_filter *f,
-                   const struct job_store_members *members, job_store_found_fn *fn, void *arg);
+void job_store_find(struct job_store *s, struct scope *scope, const struct run_filter *f,
+                    const struct job_store_members *members, job_store_found_fn *fn, void *arg);
 
 /* Receives a page of n runs. more: further runs follow after these. */
 typedef void job_store_runs_fn(void *arg, int status, const struct run *runs, size_t n, bool more);
@@ -195,23 +195,23 @@ struct job_store_batched {
 };
 typedef void job_store_batched_fn(void *arg, int status, const struct job_store_batched *v,
                                   size_t n);
-int job_store_batched(struct job_store *s, struct scope *scope, struct ulid batch, uint32_t len,
-                      job_store_batched_fn *fn, void *arg);
+void job_store_batched(struct job_store *s, struct scope *scope, struct ulid batch, uint32_t len,
+                       job_store_batched_fn *fn, void *arg);
 /* Reads the records of a run's earlier attempts, oldest first. */
-int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
-                       job_store_runs_fn *fn, void *arg);
+void job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
+                        job_store_runs_fn *fn, void *arg);
 /* Reads a page of this node's runs whose outbox (pending call-backs and job starts) has this level.
  * The page starts after the run with this ended_us (0 for a run that has not ended) and id.
  * JOB_OUTBOX_OPEN lists the run that ended first at the top, and is executed in order with the
  * writes. JOB_OUTBOX_CALLED lists the run that ended last at the top. */
-int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
-                       int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg);
+void job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
+                        int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg);
 
 enum { JOB_STORE_STEPS_MAX = 1000 };
 /* Reads the root and the steps of a pipeline, both own runs and replicas, but not the runs of its
  * batches. `more` is set if there are more than JOB_STORE_STEPS_MAX. */
-int job_store_read_steps(struct job_store *s, struct scope *scope, struct ulid root,
-                         job_store_runs_fn *fn, void *arg);
+void job_store_read_steps(struct job_store *s, struct scope *scope, struct ulid root,
+                          job_store_runs_fn *fn, void *arg);
 
 /* job_store_starts() lists the attempts of `jobs` that started since since_us: first of this node's
  * runs, then of its replicas, at most JOB_STARTS_MAX. jobs: the names, each with a space before and
@@ -226,53 +226,53 @@ struct job_start {
     char profile[RUN_PROFILE_CAP];
 };
 typedef void job_store_starts_fn(void *arg, int status, const struct job_start *v, size_t n);
-int job_store_starts(struct job_store *s, struct scope *scope, struct str jobs, int64_t since_us,
-                     job_store_starts_fn *fn, void *arg);
+void job_store_starts(struct job_store *s, struct scope *scope, struct str jobs, int64_t since_us,
+                      job_store_starts_fn *fn, void *arg);
 /* Loads all runs that have not ended, oldest first. Calls each() for every chunk of runs, then
  * done(). */
-int job_store_load_unfinished(struct job_store *s, struct scope *scope, job_store_runs_fn *each,
-                              job_store_done_fn *done, void *arg);
+void job_store_load_unfinished(struct job_store *s, struct scope *scope, job_store_runs_fn *each,
+                               job_store_done_fn *done, void *arg);
 
 /* -- replicas of other nodes' runs (replica.h has the rules) -- */
 
 /* Stores n incoming records in one request, and fills in their results. The caller owns v and must
  * keep it valid until fn is called. */
-int job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
-                        job_store_done_fn *fn, void *arg);
+void job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
+                         job_store_done_fn *fn, void *arg);
 /* Like job_store_get_whole(), for a replica. -ENOENT: this node has no replica of the run. */
-int job_store_get_replica(struct job_store *s, struct scope *scope, struct ulid id,
-                          job_store_whole_fn *fn, void *arg);
+void job_store_get_replica(struct job_store *s, struct scope *scope, struct ulid id,
+                           job_store_whole_fn *fn, void *arg);
 /* Reads the record of this node's own run, or else its replica. It is a single read, because two
  * reads could miss a run that is taken over between them. own: status and run refer to an own run.
  * -ENOENT: neither exists. */
 typedef void job_store_known_fn(void *arg, int status, const struct run *run, bool own);
-int job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id,
-                        job_store_known_fn *fn, void *arg);
+void job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id,
+                         job_store_known_fn *fn, void *arg);
 /* Lists the replicas of one owner's unfinished runs, starting after the id `after`. */
-int job_store_replicas(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
-                       size_t limit, job_store_runs_fn *fn, void *arg);
+void job_store_replicas(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
+                        size_t limit, job_store_runs_fn *fn, void *arg);
 /* Lists the replicas of all owners' unfinished runs, ordered by owner and id, starting after
  * (after_owner, after). */
-int job_store_all_replicas(struct job_store *s, struct scope *scope, uint32_t after_owner,
-                           struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
+void job_store_all_replicas(struct job_store *s, struct scope *scope, uint32_t after_owner,
+                            struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
 /* Like job_store_replicas(), but lists the owner's replicas, ended or not, whose outbox still has a
  * call-back or job start waiting. */
-int job_store_open_replicas(struct job_store *s, struct scope *scope, uint32_t owner,
-                            struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
+void job_store_open_replicas(struct job_store *s, struct scope *scope, uint32_t owner,
+                             struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
 /* Turns a replica into this node's own run, with the record `run`. -ENOENT: there is no replica.
  * -ESTALE: the replica and `run` disagree on whether or how the run ended, or the replica's epoch
  * is no longer lower. */
-int job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,
-                    job_store_done_fn *fn, void *arg);
-/* Deletes a run that was written but then could not be accepted. */
-int job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
+void job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,
                      job_store_done_fn *fn, void *arg);
+/* Deletes a run that was written but then could not be accepted. */
+void job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
+                      job_store_done_fn *fn, void *arg);
 
 /* -- cluster-wide claims of idempotency keys -- */
 
 typedef void job_store_claim_fn(void *arg, int status, const struct job_claim *claim);
-int job_store_claim(struct job_store *s, struct scope *scope, struct str key,
-                    const struct job_claim *claim, job_store_claim_fn *fn, void *arg);
+void job_store_claim(struct job_store *s, struct scope *scope, struct str key,
+                     const struct job_claim *claim, job_store_claim_fn *fn, void *arg);
 
 /* -- jobs -- */
 
@@ -283,41 +283,41 @@ typedef void job_store_job_fn(void *arg, int status, const struct job *job, bool
 /* Gives the current or last revision of the job with this name; 0 if it never existed here. The
  * callback comes after all earlier writes, and gets -ENOSPC if the store accepts no new work. */
 typedef void job_store_revision_fn(void *arg, int status, uint32_t revision);
-int job_store_last_revision(struct job_store *s, struct scope *scope, struct str name,
-                            job_store_revision_fn *fn, void *arg);
+void job_store_last_revision(struct job_store *s, struct scope *scope, struct str name,
+                             job_store_revision_fn *fn, void *arg);
 /* Stores a job's document that came from the cluster's shared table. It keeps its revision and
  * times, and becomes the newest revision here, whatever was stored before. */
-int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
-                       job_store_job_fn *fn, void *arg);
+void job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
+                        job_store_job_fn *fn, void *arg);
 /* Stores an earlier revision of a job, and leaves the newest as it is. fn gets no job. */
-int job_store_add_revision(struct job_store *s, struct scope *scope, const struct job *job,
-                           job_store_job_fn *fn, void *arg);
+void job_store_add_revision(struct job_store *s, struct scope *scope, const struct job *job,
+                            job_store_job_fn *fn, void *arg);
 /* Reads a revision of a job; revision 0 means the newest. -ENOENT. A job's last JOB_STORE_REVISIONS
  * revisions stay readable. Older revisions, and those of a deleted job, stay only while a run
  * refers to them. */
-int job_store_get_job(struct job_store *s, struct scope *scope, struct str name, uint32_t revision,
-                      job_store_job_fn *fn, void *arg);
+void job_store_get_job(struct job_store *s, struct scope *scope, struct str name, uint32_t revision,
+                       job_store_job_fn *fn, void *arg);
 /* Lists jobs by name, starting after the name `after`. Jobs with an unreadable document are left
  * out. */
 typedef void job_store_jobs_fn(void *arg, int status, const struct job *const *jobs, size_t n,
                                bool more);
-int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
-                        job_store_jobs_fn *fn, void *arg);
+void job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
+                         job_store_jobs_fn *fn, void *arg);
 /* Lists a job's revisions with numbers less than `below`, newest first. A deleted job has none. */
-int job_store_list_revisions(struct job_store *s, struct scope *scope, struct str name,
-                             uint32_t below, size_t limit, job_store_jobs_fn *fn, void *arg);
+void job_store_list_revisions(struct job_store *s, struct scope *scope, struct str name,
+                              uint32_t below, size_t limit, job_store_jobs_fn *fn, void *arg);
 /* Lists the images of all stored revisions whose documents contain `part`, one on each line. `part`
  * has at most JOB_STORE_KEY_MAX bytes. */
 typedef void job_store_images_fn(void *arg, int status, struct str images);
-int job_store_list_images(struct job_store *s, struct scope *scope, struct str part,
-                          job_store_images_fn *fn, void *arg);
+void job_store_list_images(struct job_store *s, struct scope *scope, struct str part,
+                           job_store_images_fn *fn, void *arg);
 /* Lists the deleted jobs whose last revision has been purged, each as a line "NAME DELETED_US". A
  * job is listed until 30 days after its deletion, or else for about a minute. */
-int job_store_list_gone_jobs(struct job_store *s, struct scope *scope, job_store_images_fn *fn,
-                             void *arg);
+void job_store_list_gone_jobs(struct job_store *s, struct scope *scope, job_store_images_fn *fn,
+                              void *arg);
 /* Deletes a job. Its existing runs continue. -ENOENT. */
-int job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
-                         job_store_done_fn *fn, void *arg);
+void job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
+                          job_store_done_fn *fn, void *arg);
 
 /* -- housekeeping -- */
 
@@ -333,8 +333,8 @@ typedef void job_store_gone_fn(void *arg, int status, const struct job_store_gon
                                bool more);
 /* tenants: the job name prefixes of all tenants, each followed by a comma. If the byte limit is
  * exceeded, the prefix with the most bytes loses runs: those of its bulkiest job, or its oldest. */
-int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
-                     job_store_gone_fn *fn, void *arg);
+void job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
+                      job_store_gone_fn *fn, void *arg);
 
 /* Notes that a client has read the run's output or files. The next job_store_retain() stores it. */
 void job_store_note_read(struct job_store *s, struct ulid id);
@@ -370,12 +370,12 @@ struct job_store_job_stats {
  * is cheap. */
 typedef void job_store_stats_fn(void *arg, int status, const struct job_store_stats *stats,
                                 const struct job_store_job_stats *jobs, size_t jobs_n);
-int job_store_stats(struct job_store *s, struct scope *scope, size_t jobs_max,
-                    job_store_stats_fn *fn, void *arg);
+void job_store_stats(struct job_store *s, struct scope *scope, size_t jobs_max,
+                     job_store_stats_fn *fn, void *arg);
 /* Like job_store_stats(), but `jobs` lists only the jobs that match `wanted`
  * (run_filter_has_job()). */
-int job_store_stats_of(struct job_store *s, struct scope *scope, struct str wanted, size_t jobs_max,
-                       job_store_stats_fn *fn, void *arg);
+void job_store_stats_of(struct job_store *s, struct scope *scope, struct str wanted,
+                        size_t jobs_max, job_store_stats_fn *fn, void *arg);
 
 struct job_store_counters {
     uint64_t commits;

@@ -22,13 +22,13 @@ enum job_store_keys { JOB_STORE_CLAIMS, JOB_STORE_RUN_KEYS, JOB_STORE_EXPIRED };
 /* Lists the unexpired keys after `after`, in sorted order. After a full page (JOB_STORE_KEYS_PAGE),
  * request the next page. */
 typedef void job_store_keys_fn(void *arg, int status, const struct job_store_key *keys, size_t n);
-int job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys which,
-                   struct str after, int64_t now_us, job_store_keys_fn *fn, void *arg);
+void job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys which,
+                    struct str after, int64_t now_us, job_store_keys_fn *fn, void *arg);
 /* Reads the key of one of this node's runs, if it has one. */
-int job_store_read_key(struct job_store *s, struct scope *scope, const struct run *run,
-                       job_store_keys_fn *fn, void *arg);
+void job_store_read_key(struct job_store *s, struct scope *scope, const struct run *run,
+                        job_store_keys_fn *fn, void *arg);
 /* Stores a tombstone that another node has listed from JOB_STORE_EXPIRED. */
-int job_store_put_expired(struct job_store *s, struct scope *scope, const struct job_store_key *k,
-                          job_store_done_fn *fn, void *arg);
+void job_store_put_expired(struct job_store *s, struct scope *scope, const struct job_store_key *k,
+                           job_store_done_fn *fn, void *arg);
 
 #endif

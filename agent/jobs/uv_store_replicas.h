@@ -39,19 +39,19 @@ struct job_placements {
 };
 /* Reads the next page of ended runs, with the nodes that keep each: this node's runs first, then
  * its replicas of other nodes' runs. */
-int job_store_placements(struct job_store *s, struct scope *scope, struct job_placements *page,
-                         job_store_done_fn *fn, void *arg);
+void job_store_placements(struct job_store *s, struct scope *scope, struct job_placements *page,
+                          job_store_done_fn *fn, void *arg);
 
 /* Updates only the replica nodes of these ended runs, which this node owns. A run that was deleted
  * or has another epoch by now is skipped. */
-int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
-                                size_t len, job_store_done_fn *fn, void *arg);
+void job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
+                                 size_t len, job_store_done_fn *fn, void *arg);
 
 /* In place of a node: an own run's replica nodes have not confirmed its large files. */
 #define JOB_FILES_UNREPLICATED UINT32_MAX
 /* Records that `node` has confirmed the large files (job_replica.has_large_files) of this run. */
-int job_store_note_files_sent(struct job_store *s, struct scope *scope, struct ulid id,
-                              uint32_t node, job_store_done_fn *fn, void *arg);
+void job_store_note_files_sent(struct job_store *s, struct scope *scope, struct ulid id,
+                               uint32_t node, job_store_done_fn *fn, void *arg);
 
 struct job_disk {
     uint32_t node;
@@ -64,11 +64,11 @@ struct job_disk {
 /* Records the id of each node's data directory. A changed id means that the node has lost its data:
  * the store then no longer counts it as keeping replicas of this node's runs, and marks the
  * replicas here of that node's runs with owner_lost_disk. */
-int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
-                         size_t len, job_store_done_fn *fn, void *arg);
+void job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
+                          size_t len, job_store_done_fn *fn, void *arg);
 /* Forgets that the node has confirmed replicas of this node's ended runs. */
-int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
-                                  job_store_done_fn *fn, void *arg);
+void job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
+                                   job_store_done_fn *fn, void *arg);
 
 /* Runs whose records this node owes to another node, until that node confirms them. The store
  * adds a run for its former owner in the transaction that changes the owner. The entry goes with
@@ -82,10 +82,10 @@ struct job_owed {
 /* Adds a run, no later than the writes that are requested after this call. */
 void job_store_owe_record(struct job_store *s, struct ulid id, uint32_t node);
 /* Reads up to JOB_OWED_MAX records and replicas that `node` is owed, in the order of their ids. */
-int job_store_list_owed(struct job_store *s, struct scope *scope, uint32_t node, struct ulid after,
-                        job_store_runs_fn *fn, void *arg);
-int job_store_clear_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
-                         job_store_done_fn *fn, void *arg);
+void job_store_list_owed(struct job_store *s, struct scope *scope, uint32_t node, struct ulid after,
+                         job_store_runs_fn *fn, void *arg);
+void job_store_clear_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
+                          job_store_done_fn *fn, void *arg);
 
 /* Runs that retention has deleted for their size on one of two nodes: the owner, or a replica node.
  */
@@ -100,17 +100,17 @@ struct job_evictions {
 };
 /* Reads this node's evictions that the first node from page->node on has not heard of. The store
  * keeps those, also over a restart, until they are forgotten or older than any run. */
-int job_store_list_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
-                             job_store_done_fn *fn, void *arg);
+void job_store_list_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                              job_store_done_fn *fn, void *arg);
 /* Counts the replicas among all evictions that page->node has not heard of. */
-int job_store_count_evicted_replicas(struct job_store *s, struct scope *scope,
-                                     struct job_evictions *page, job_store_done_fn *fn, void *arg);
-int job_store_forget_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
-                               job_store_done_fn *fn, void *arg);
+void job_store_count_evicted_replicas(struct job_store *s, struct scope *scope,
+                                      struct job_evictions *page, job_store_done_fn *fn, void *arg);
+void job_store_forget_evictions(struct job_store *s, struct scope *scope,
+                                struct job_evictions *page, job_store_done_fn *fn, void *arg);
 /* Applies the evictions of page->node: own runs no longer list it as a replica node, and the
  * replicas of its runs are deleted. fn gets those replicas, as from job_store_retain(). */
-int job_store_apply_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
-                              int64_t now_us, job_store_gone_fn *fn, void *arg);
+void job_store_apply_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                               int64_t now_us, job_store_gone_fn *fn, void *arg);
 
 struct job_replica_hashes {
     uint32_t owner;
@@ -120,9 +120,9 @@ struct job_replica_hashes {
     struct job_replica_hash v[JOB_REPLICA_HASHES_MAX];
 };
 /* Hashes the next page of one owner's unfinished replicas. No record is parsed. */
-int job_store_list_replica_hashes(struct job_store *s, struct scope *scope,
-                                  struct job_replica_hashes *page, job_store_done_fn *fn,
-                                  void *arg);
+void job_store_list_replica_hashes(struct job_store *s, struct scope *scope,
+                                   struct job_replica_hashes *page, job_store_done_fn *fn,
+                                   void *arg);
 
 struct job_replica_check {
     uint32_t owner;
@@ -135,7 +135,7 @@ struct job_replica_check {
     size_t others_len;
 };
 /* Compares an owner's records with the replicas, after all writes that were requested before. */
-int job_store_check_replicas(struct job_store *s, struct scope *scope,
-                             struct job_replica_check *check, job_store_done_fn *fn, void *arg);
+void job_store_check_replicas(struct job_store *s, struct scope *scope,
+                              struct job_replica_check *check, job_store_done_fn *fn, void *arg);
 
 #endif

@@ -15,16 +15,16 @@ static inline struct ulid job_get_last_id(const struct run *run)
 /* Stores the tombstone, and deletes some of the runs and replicas that it covers, in any state. fn
  * is called as by job_store_retain(). Its list begins with the tombstone's run, even if the store
  * had no record of that run. */
-int job_store_delete_runs(struct job_store *s, struct scope *scope, const struct run *tombstone,
-                          int64_t deleted_us, job_store_gone_fn *fn, void *arg);
+void job_store_delete_runs(struct job_store *s, struct scope *scope, const struct run *tombstone,
+                           int64_t deleted_us, job_store_gone_fn *fn, void *arg);
 /* Reads the tombstone that covers this id, or else the one that retention has left for the run's
  * idempotency key. spec is NULL. -ENOENT. */
-int job_store_get_tombstone(struct job_store *s, struct scope *scope, struct ulid id,
-                            job_store_run_fn *fn, void *arg);
+void job_store_get_tombstone(struct job_store *s, struct scope *scope, struct ulid id,
+                             job_store_run_fn *fn, void *arg);
 /* Gives -EBUSY if the run, or a run of this batch, is unfinished or has an open outbox. */
-int job_store_check_closed(struct job_store *s, struct scope *scope, const struct run *run,
-                           job_store_done_fn *fn, void *arg);
+void job_store_check_closed(struct job_store *s, struct scope *scope, const struct run *run,
+                            job_store_done_fn *fn, void *arg);
 /* Removes the tombstones of the runs that were deleted before that time. */
-int job_store_expire_tombstones(struct job_store *s, int64_t before_us);
+void job_store_expire_tombstones(struct job_store *s, int64_t before_us);
 
 #endif

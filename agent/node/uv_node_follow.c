@@ -112,9 +112,9 @@ static void take(struct node *n, const struct table_row_view *row, const struct 
         return;
     }
     table_apply_begin(n->table);
-    base_asked(job_store_take_job(n->store, &n->scope, job, on_taken, n));
+    job_store_take_job(n->store, &n->scope, job, on_taken, n);
     if (row_job_parse_loser(row->key, row->value, &loser) == 0 && loser->revision < job->revision) {
-        base_asked(job_store_add_revision(n->store, &n->scope, loser, on_loser_stored, n));
+        job_store_add_revision(n->store, &n->scope, loser, on_loser_stored, n);
     }
     job_free(loser);
     job_free(job);
@@ -145,7 +145,7 @@ static void drop(struct node *n, struct str name)
     x->node = n;
     (void)str_copy(x->name, sizeof x->name, name);
     table_apply_begin(n->table);
-    base_asked(job_store_delete_job(n->store, scope_of(x), name, on_dropped, x));
+    job_store_delete_job(n->store, scope_of(x), name, on_dropped, x);
 }
 
 static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
@@ -187,8 +187,8 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
     }
     if (more && len != 0) {
         n->jobs->listings++;
-        base_asked(job_store_list_jobs(n->store, &n->scope, str_of(jobs[len - 1]->name), PAGE_JOBS,
-                                       on_page, n));
+        job_store_list_jobs(n->store, &n->scope, str_of(jobs[len - 1]->name), PAGE_JOBS, on_page,
+                            n);
         return;
     }
     while (table_next(table_core(n->table), &walk, &row)) {
@@ -206,7 +206,7 @@ static void follow_all(void *arg)
     /* a running import (uv_node_import.c) calls this function when it ends */
     if (n->jobs->import == NULL) {
         n->jobs->listings++;
-        base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), PAGE_JOBS, on_page, n));
+        job_store_list_jobs(n->store, &n->scope, STR(""), PAGE_JOBS, on_page, n);
     }
 }
 

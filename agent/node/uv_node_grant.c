@@ -149,7 +149,7 @@ static void find_revision(struct grant *g)
     int64_t deleted_ms = 0;
 
     if (table_deleted(table_core(n->table), TABLE_JOB, STR(""), name, &deleted_ms)) {
-        base_asked(job_store_last_revision(n->store, scope_of(g), name, answer_granted, g));
+        job_store_last_revision(n->store, scope_of(g), name, answer_granted, g);
         return;
     }
     if (table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row)) {

@@ -68,8 +68,8 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
     if (waits) {
         scope_timer_start(scope_of(x), &x->timer, WAIT_MS, 0, wait_for_cluster, x);
     } else if (more && len != 0) {
-        base_asked(job_store_list_jobs(n->store, scope_of(x), str_of(jobs[len - 1]->name),
-                                       PAGE_JOBS, on_page, x));
+        job_store_list_jobs(n->store, scope_of(x), str_of(jobs[len - 1]->name), PAGE_JOBS, on_page,
+                            x);
     } else {
         if (!x->refused) {
             table_set_has_documents(n->table);
@@ -84,7 +84,7 @@ static void pass_begin(void *arg, int status, uint32_t revision)
 {
     struct import *x = arg;
 
-    base_asked(job_store_list_jobs(x->node->store, scope_of(x), STR(""), PAGE_JOBS, on_page, x));
+    job_store_list_jobs(x->node->store, scope_of(x), STR(""), PAGE_JOBS, on_page, x);
 }
 
 static void wait_for_cluster(void *arg)
@@ -100,7 +100,7 @@ static void wait_for_cluster(void *arg)
     x->writes = true;
     /* This request is only a barrier: when it completes, the store has dropped the documents that
      * were deleted from the table. */
-    base_asked(job_store_last_revision(x->node->store, scope_of(x), STR(""), pass_begin, x));
+    job_store_last_revision(x->node->store, scope_of(x), STR(""), pass_begin, x);
 }
 
 void node_import_start(struct node *n, void (*done)(void *node))

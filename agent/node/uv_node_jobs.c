@@ -271,7 +271,7 @@ static void store_change(struct change *x, const struct job *now, uint32_t last_
         return;
     }
     x->waits = 2;
-    base_asked(job_store_take_job(n->store, scope_of(q), x->job, on_stored, x));
+    job_store_take_job(n->store, scope_of(q), x->job, on_stored, x);
 }
 
 static void on_last_revision(void *arg, int status, uint32_t last_stored)
@@ -328,8 +328,7 @@ static void on_locked_to_put(void *arg, const struct node_locked *locked)
     if (refuse_in_minority(x) || refuse_if_behind(x, locked)) {
         return;
     }
-    base_asked(job_store_last_revision(q->node->store, scope_of(q), str_of(x->job->name),
-                                       on_last_revision, x));
+    job_store_last_revision(q->node->store, scope_of(q), str_of(x->job->name), on_last_revision, x);
 }
 
 /* Responds with the parsed job, or with q->error if there is none. It is deferred, because all
@@ -398,7 +397,7 @@ void node_job_get(struct node *n, struct str name, uint32_t revision, answer_job
     struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.job = fn;
-    base_asked(job_store_get_job(n->store, scope_of(q), name, revision, on_job, q));
+    job_store_get_job(n->store, scope_of(q), name, revision, on_job, q);
 }
 
 static void on_deleted(void *arg, int status)
@@ -458,7 +457,7 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
     }
     x->changed = true;
     x->waits = status == 0 ? 2 : 1;
-    base_asked(job_store_delete_job(n->store, scope_of(q), str_of(job->name), on_deleted, x));
+    job_store_delete_job(n->store, scope_of(q), str_of(job->name), on_deleted, x);
 }
 
 static void on_locked_to_delete(void *arg, const struct node_locked *locked)
@@ -469,8 +468,8 @@ static void on_locked_to_delete(void *arg, const struct node_locked *locked)
     if (refuse_in_minority(x) || refuse_if_behind(x, locked)) {
         return;
     }
-    base_asked(job_store_get_job(x->query->node->store, scope_of(x->query), str_of(x->name), 0,
-                                 on_job_to_delete, x));
+    job_store_get_job(x->query->node->store, scope_of(x->query), str_of(x->name), 0,
+                      on_job_to_delete, x);
 }
 
 void node_job_delete(struct node *n, struct str name, uint32_t if_match, answer_job_fn *fn,
@@ -513,7 +512,7 @@ void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_f
     struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.jobs = fn;
-    base_asked(job_store_list_jobs(n->store, scope_of(q), after, limit, on_jobs, q));
+    job_store_list_jobs(n->store, scope_of(q), after, limit, on_jobs, q);
 }
 
 void node_job_list_revisions(struct node *n, struct str name, uint32_t below, size_t limit,
@@ -522,5 +521,5 @@ void node_job_list_revisions(struct node *n, struct str name, uint32_t below, si
     struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.jobs = fn;
-    base_asked(job_store_list_revisions(n->store, scope_of(q), name, below, limit, on_jobs, q));
+    job_store_list_revisions(n->store, scope_of(q), name, below, limit, on_jobs, q);
 }

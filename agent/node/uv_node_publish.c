@@ -96,7 +96,7 @@ static void report_failures(struct node *n, const struct job_store_stats *stats)
     }
     if (failures != n->status->failures) {
         n->status->failures = failures;
-        base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_failures, n));
+        job_store_find(n->store, &n->scope, &filter, NULL, on_failures, n);
     }
 }
 
@@ -229,7 +229,7 @@ void node_published_tick(struct node *n)
     n->status->images_stamp = supply_stamp(n);
     n->status->next_ms = now + REPORT_MS;
     n->status->asking = true;
-    base_asked(job_store_stats(n->store, &n->scope, JOBS_MAX, on_stats, n));
+    job_store_stats(n->store, &n->scope, JOBS_MAX, on_stats, n);
 }
 
 /* ---- a member's part of a Status ---- */

@@ -293,7 +293,7 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
         job_write(w, c->v[k].job, NULL, &c->v[k]);
     }
     json_w_end(w);
-    base_asked(job_store_find(q->node->store, scope_of(q), &filter, NULL, on_failures, q));
+    job_store_find(q->node->store, scope_of(q), &filter, NULL, on_failures, q);
 }
 
 /* Writes the run counts of a tenant's jobs. A tenant must not see the totals of the store. */
@@ -333,9 +333,9 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     } else {
         tenant_runs_write(w, jobs, jobs_n);
     }
-    base_asked(job_store_list_jobs(q->node->store, scope_of(q),
-                                   run_filter_before_jobs(str_of(c->wanted), before),
-                                   STATUS_JOBS_MAX, on_jobs, q));
+    job_store_list_jobs(q->node->store, scope_of(q),
+                        run_filter_before_jobs(str_of(c->wanted), before), STATUS_JOBS_MAX, on_jobs,
+                        q);
 }
 
 /* A read would wait for the disk that hangs, and the status has to name that disk. */
@@ -394,9 +394,8 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
         scope_defer_post(scope_of(q), &q->later, finish_without_store, q);
         return;
     }
-    base_asked(job_store_stats_of(n->store, scope_of(q), str_of(c->wanted),
-                                  prefix[0] == '\0' ? STATUS_JOBS_MAX : JOB_STORE_LIST_MAX,
-                                  on_stats, q));
+    job_store_stats_of(n->store, scope_of(q), str_of(c->wanted),
+                       prefix[0] == '\0' ? STATUS_JOBS_MAX : JOB_STORE_LIST_MAX, on_stats, q);
 }
 
 /* ---- metrics ---- */

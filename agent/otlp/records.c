@@ -21,7 +21,7 @@ static void span_id(const struct run *r, const char *what, uint32_t number, char
     struct digest d;
 
     (void)snprintf(text, sizeof text, "%s %s %" PRIu32, ULID_TEXT(r->id), what, number);
-    (void)digest_of(DIGEST_SHA256, text, strlen(text), &d);
+    digest_of(DIGEST_SHA256, text, strlen(text), &d);
     str_hex(ret_hex, d.b, RUN_SPAN_BYTES);
 }
 

@@ -239,7 +239,7 @@ static void retried_next(struct otlp *o)
     while (!list_empty(&o->retried)) {
         const struct ulid id = LIST_ITEM(o->retried.next, struct retried, link)->run.id;
         if (!o->node->closing) {
-            (void)job_store_attempts(o->node->store, NULL, id, on_attempts, o);
+            job_store_attempts(o->node->store, NULL, id, on_attempts, o);
             return;
         }
         AUTO_MEM struct retried *r = retried_take(o);

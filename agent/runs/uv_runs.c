@@ -45,13 +45,13 @@ static bool yield_run_without_payload(struct node *n, const struct run *run)
 
     if (run->payload_bytes == 0 || run->replica_nodes_len == 0 || run->state != RUN_QUEUED ||
         run->attempt != 1 || run->epoch != 1 ||
-        faccessat(n->dirs.spool, base_id_text(run->id, id), F_OK, 0) == 0 || errno != ENOENT ||
+        faccessat(n->dirs.spool, ulid_format(run->id, id), F_OK, 0) == 0 || errno != ENOENT ||
         job_bodies_read(n->dirs.rows, (struct job_body_key){ run->id, JOB_BODY_PAYLOAD, 0 },
                         NULL) != -ENOENT) {
         return false;
     }
     log_warn("run %s is left to its replica node, because its payload is missing here", id);
-    base_asked(job_store_forget(n->store, &n->scope, run->id, on_yielded_run_deleted, n));
+    job_store_forget(n->store, &n->scope, run->id, on_yielded_run_deleted, n);
     return true;
 }
 
@@ -101,8 +101,7 @@ static void load_stored_runs(void *arg)
     struct node *n = arg;
 
     if (roster_may_resume_stored_runs(n)) {
-        base_asked(
-            job_store_load_unfinished(n->store, &n->scope, on_run_page_loaded, on_runs_loaded, n));
+        job_store_load_unfinished(n->store, &n->scope, on_run_page_loaded, on_runs_loaded, n);
     } else {
         scope_timer_start(&n->scope, &n->runs->resume, AGAIN_MS, 0, load_stored_runs, n);
     }

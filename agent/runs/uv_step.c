@@ -73,14 +73,13 @@ static void sync_output_in_thread(void *p)
 {
     const struct sync_job *job = p;
     char dir[SANDBOX_DIR_CAP];
-    char id[ULID_TEXT_CAP];
 
     sandbox_dir_name(job->id, job->attempt, dir);
     int rc = files_output_sync(executor_dir_of(&job->dirs, dir), dir);
     if (rc != 0) {
         log_error("the output of run %s could not be synced to disk and may be lost in a "
                   "power failure: %s",
-                  base_id_text(job->id, id), err_name(rc));
+                  ULID_TEXT(job->id), err_name(rc));
     }
 }
 
@@ -115,8 +114,8 @@ static void store_revised_run(struct writing *w, const struct job_effect *fx)
     struct doc *doc = runs_get_cached_document(w->node, w->id);
 
     INSIST(doc != NULL);
-    base_asked(job_store_revise_run(w->node->store, scope_of(w), fx->run, fx->former, doc->job,
-                                    on_record_written, w));
+    job_store_revise_run(w->node->store, scope_of(w), fx->run, fx->former, doc->job,
+                         on_record_written, w);
     doc_unref(doc);
 }
 
@@ -167,7 +166,7 @@ static void store_run(struct node *n, const struct job_effect *fx)
         runs_replicate_changed_record(n, fx->run);
     }
     if (fx->seq == 0) {
-        base_asked(job_store_put_run(n->store, NULL, fx->run, fx->former, NULL, NULL));
+        job_store_put_run(n->store, NULL, fx->run, fx->former, NULL, NULL);
         return;
     }
     struct writing *w = scope_open(&n->scope, sizeof *w, NULL);
@@ -183,8 +182,7 @@ static void store_run(struct node *n, const struct job_effect *fx)
     } else if (fx->former != NULL && run_has_other_document(fx->former, fx->run)) {
         store_revised_run(w, fx);
     } else {
-        base_asked(
-            job_store_put_run(n->store, scope_of(w), fx->run, fx->former, on_record_written, w));
+        job_store_put_run(n->store, scope_of(w), fx->run, fx->former, on_record_written, w);
     }
 }
 
@@ -192,14 +190,12 @@ static void store_run(struct node *n, const struct job_effect *fx)
 
 static void announce_run_end(struct node *n, const struct run *run)
 {
-    char id[ULID_TEXT_CAP];
-
     runs_remote_on_run_ended(n, run);
     runs_retention_on_run_ended(n, run);
     if (run->debug == RUN_DEBUG_NONE) {
         BASE_NOTIFY(n, run_ended, n, run);
     }
-    log_debug("run %s of '%s' ended: %s (%s)", base_id_text(run->id, id), run->job,
+    log_debug("run %s of '%s' ended: %s (%s)", ULID_TEXT(run->id), run->job,
               run_state_name((enum run_state)run->state),
               run_reason_name((enum run_reason)run->reason));
 }
@@ -233,7 +229,7 @@ static void apply_queue_effect(struct node *n, const struct job_effect *fx)
         announce_run_end(n, fx->run);
         return;
     case JOB_FX_DROP:
-        docs_drop(&n->runs->docs, str_of(base_id_text(fx->id, id)));
+        docs_drop(&n->runs->docs, str_of(ulid_format(fx->id, id)));
         return;
     case JOB_FX_PERMIT:
         runs_lease_apply_permit_effect(n, fx);

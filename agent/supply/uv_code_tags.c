@@ -117,8 +117,7 @@ void supply_code_tags_prune(struct node *n, const char *job, const struct image_
         struct pruning *p = scope_open(&n->scope, sizeof *p, NULL);
         p->node = n;
         (void)image_ref_format(&stem, p->stem);
-        base_asked(
-            job_store_list_images(n->store, scope_of(p), str_of(stem.tag), remove_unnamed, p));
+        job_store_list_images(n->store, scope_of(p), str_of(stem.tag), remove_unnamed, p);
     }
 }
 
@@ -250,8 +249,7 @@ static void on_gone_jobs(void *arg, int status, struct str lines)
         (void)scope_end(scope_of(x)); /* after an error, the next sweep tries again */
         return;
     }
-    base_asked(
-        job_store_list_images(x->node->store, scope_of(x), STR("\"image\""), on_named_images, x));
+    job_store_list_images(x->node->store, scope_of(x), STR("\"image\""), on_named_images, x);
 }
 
 /* Does this node know the cluster's jobs, and which of them have runs? */
@@ -275,6 +273,6 @@ void supply_code_tags_tick(struct node *n)
         struct sweep *x = scope_open(&n->scope, sizeof *x, release_sweep);
         x->node = n;
         buf_init(&x->gone, SIZE_MAX / 2);
-        base_asked(job_store_list_gone_jobs(n->store, scope_of(x), on_gone_jobs, x));
+        job_store_list_gone_jobs(n->store, scope_of(x), on_gone_jobs, x);
     }
 }

@@ -92,7 +92,7 @@ void triggers_hash_request(struct str text, uint8_t ret[32])
 {
     struct digest d;
 
-    INSIST(digest_of(DIGEST_SHA256, text.p, text.n, &d) == 0);
+    digest_of(DIGEST_SHA256, text.p, text.n, &d);
     memcpy(ret, d.b, 32);
 }
 

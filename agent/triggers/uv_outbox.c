@@ -24,13 +24,12 @@ static void write_outbox_change(void *arg);
 static void on_change_written(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct change *x = arg;
-    char id[ULID_TEXT_CAP];
 
     if (status != 0 && status != -ENOENT) {
         if (!x->warned) {
             log_error(
                 "the pending call-backs and job starts of run %s could not be written: %s; trying again",
-                base_id_text(x->id, id), err_name(status));
+                ULID_TEXT(x->id), err_name(status));
         }
         x->warned = true;
         scope_timer_start(scope_of(x), &x->again, AGAIN_MS, 0, write_outbox_change, x);
@@ -49,8 +48,8 @@ static void write_outbox_change(void *arg)
 {
     struct change *x = arg;
 
-    base_asked(job_store_change_outbox(x->node->store, scope_of(x), x->id, x->how, x->entries,
-                                       x->len, on_change_written, x));
+    job_store_change_outbox(x->node->store, scope_of(x), x->id, x->how, x->entries, x->len,
+                            on_change_written, x);
 }
 
 void triggers_update_outbox(struct node *n, struct scope *scope, struct ulid id,

@@ -21,7 +21,6 @@ static void on_ended_run_stored(void *arg, int status, const struct run *run,
                                 const struct job *spec)
 {
     const struct ending *x = arg;
-    char id[ULID_TEXT_CAP];
 
     if (status == 0 && run->outbox.len != 0) {
         pipelines_track_run(x->node, run);
@@ -34,7 +33,7 @@ static void on_ended_run_stored(void *arg, int status, const struct run *run,
             RUN_OUTBOX_WAITING) {
         log_warn("run %s has too many pending call-backs and job starts: the oldest may be "
                  "lost when this node stops",
-                 base_id_text(run->id, id));
+                 ULID_TEXT(run->id));
     }
     x->fn(x->arg, status, run, spec);
 }
@@ -54,7 +53,7 @@ static void store_ended_run_with_outbox(struct node *n, struct scope *scope, con
         len = triggers_after_make_outbox_entries(n, run, entries);
         len += callbacks_make_outbox_entries(n, run, entries + len);
     }
-    base_asked(job_store_end_run(n->store, scope, run, entries, len, on_ended_run_stored, x));
+    job_store_end_run(n->store, scope, run, entries, len, on_ended_run_stored, x);
 }
 
 static void load_run_outbox(struct node *n, const struct run *run)
@@ -77,7 +76,7 @@ static void on_run_read_for_outbox_reload(void *arg, int status, const struct ru
 static void drop_and_reload_run_callbacks(struct node *n, struct ulid run)
 {
     callbacks_drop_run_deliveries(n, run);
-    base_asked(job_store_get_record(n->store, &n->scope, run, on_run_read_for_outbox_reload, n));
+    job_store_get_record(n->store, &n->scope, run, on_run_read_for_outbox_reload, n);
 }
 
 /* ---- triggers ---- */

@@ -360,8 +360,8 @@ static void on_jobs_read(void *arg, int status, const struct job *const *jobs, s
         triggers_update_job(n, jobs[i]);
     }
     if (more && jobs_len != 0) {
-        base_asked(job_store_list_jobs(n->store, &n->scope, str_of(jobs[jobs_len - 1]->name),
-                                       LOAD_PAGE, on_jobs_read, n));
+        job_store_list_jobs(n->store, &n->scope, str_of(jobs[jobs_len - 1]->name), LOAD_PAGE,
+                            on_jobs_read, n);
         return;
     }
     t->loaded = true;
@@ -377,7 +377,7 @@ static void read_jobs(void *arg)
 {
     struct node *n = arg;
 
-    base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), LOAD_PAGE, on_jobs_read, n));
+    job_store_list_jobs(n->store, &n->scope, STR(""), LOAD_PAGE, on_jobs_read, n);
 }
 
 void triggers_load(struct node *n)

@@ -262,7 +262,7 @@ static int agent_side(void)
     struct err e = { 0 };
 
     INSIST(c != NULL && uv_loop_init(&c->uv) == 0 && loop_init(&c->loop, &c->uv) == 0);
-    INSIST(digest_of(DIGEST_SHA256, "bench", 5, &c->layer) == 0);
+    digest_of(DIGEST_SHA256, "bench", 5, &c->layer);
     loop_owner_init(&c->owner, &c->loop, never_closed);
     loop_timer_init(&c->gap, &c->owner, gap_over);
     c->orders.data = c;
@@ -633,7 +633,7 @@ static void fill_layer(const struct bench *b, enum method m, const char *noop, u
     char hex[DIGEST_TEXT_CAP];
     char path[400];
 
-    INSIST(digest_of(DIGEST_SHA256, "bench", 5, &d) == 0);
+    digest_of(DIGEST_SHA256, "bench", 5, &d);
     snprintf(path, sizeof path, "%s/%s/layers/%s", b->dir, dirs[m], digest_hex(&d, hex));
     fill_root(path, noop, owner);
     snprintf(path, sizeof path, "%s/%s/layers", b->dir, dirs[m]);

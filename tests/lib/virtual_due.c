@@ -354,7 +354,7 @@ static void read_records(void)
     for (uint32_t i = 0; i < virtual_hosts_len; i++) {
         struct node *n = virtual_hosts[i].node;
         all.is_answered = false;
-        base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_found, NULL));
+        job_store_find(n->store, &n->scope, &filter, NULL, on_found, NULL);
         SCRIPT_AWAIT(all.is_answered);
     }
     qsort(all.records, all.records_len, sizeof *all.records, compare_records);
@@ -495,7 +495,7 @@ static void derive_steps(const struct due_trigger *t)
 
     for (const struct record *r = all.records; r < all.records + all.records_len; r++) {
         if (strcmp(r->run.job, t->spec.prior) == 0 && wants_end(t->spec.on, &r->run)) {
-            due_add_firing(t, base_id_text(r->run.id, id), r->run.ended_us)->may_be_repeated =
+            due_add_firing(t, ulid_format(r->run.id, id), r->run.ended_us)->may_be_repeated =
                 r->run.epoch > 1 && is_just_before_split(r->run.ended_us) &&
                 read_history(t, r->run.ended_us, r->run.ended_us).was_paused;
         }
@@ -574,8 +574,8 @@ static bool has_step_key(const struct record *r, const struct due_firing *f)
 
     (void)snprintf(key, sizeof key, "after:%s:%u:%s", r->run.job,
                    f->trigger->versions[0].spec.position, f->key);
-    return digest_of(DIGEST_SHA256, key, strlen(key), &hash) == 0 &&
-           memcmp(hash.b, r->run.request_hash, sizeof r->run.request_hash) == 0;
+    digest_of(DIGEST_SHA256, key, strlen(key), &hash);
+    return memcmp(hash.b, r->run.request_hash, sizeof r->run.request_hash) == 0;
 }
 
 /* Unnamed triggers swap their names, so several firings can fit a run. 0: this one does not. */
@@ -665,7 +665,7 @@ static void check_reason(const struct record *r)
         !(is_missed(run) ||
           (run->reason == RUN_REASON_IMAGE && lacks_image(run->created_us, run->ended_us)))) {
         report_violation(r->trigger, "run %s has not started, for no good reason: %s, '%s'",
-                         base_id_text(run->id, id), run_reason_name((enum run_reason)run->reason),
+                         ulid_format(run->id, id), run_reason_name((enum run_reason)run->reason),
                          run->detail);
     }
 }
@@ -686,7 +686,7 @@ static void match_record(struct record *r)
     if (best == NULL) {
         report_violation(NULL, "%s of %s: run %s of %lld ms was not due: %s",
                          run_trigger_name((enum run_trigger)r->run.trigger), r->run.job,
-                         base_id_text(r->run.id, id), to_log_ms(r->run.created_us), r->run.cause);
+                         ulid_format(r->run.id, id), to_log_ms(r->run.created_us), r->run.cause);
         return;
     }
     r->trigger = best->trigger;

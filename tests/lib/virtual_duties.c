@@ -60,9 +60,8 @@ static struct {
 static const char *name_run(const struct duty *d)
 {
     static char text[128];
-    char id[ULID_TEXT_CAP];
 
-    (void)snprintf(text, sizeof text, "run %s of %s, accepted by %s,", base_id_text(d->id, id),
+    (void)snprintf(text, sizeof text, "run %s of %s, accepted by %s,", ULID_TEXT(d->id),
                    all.jobs[d->job].name, d->entry->name);
     return text;
 }
@@ -125,11 +124,10 @@ static unsigned check_execution(const struct virtual_execution *x, struct duty *
 
 static void on_execution(const struct virtual_execution *x)
 {
-    char id[ULID_TEXT_CAP];
     uint64_t number = 0;
     unsigned job = 0;
 
-    log_debug("run %s (%s) was executed", base_id_text(x->run, id), x->argument);
+    log_debug("run %s (%s) was executed", ULID_TEXT(x->run), x->argument);
     all.executions++;
     if (str_u64(str_of(x->argument), &number) == 0) {
         job = check_execution(x, &all.runs[number]);

@@ -417,9 +417,8 @@ void firing_submit_batch(void)
 static void on_change(void *arg, const struct run *run)
 {
     const int64_t planned_us = run->scheduled_us != 0 ? run->scheduled_us - virtual_wall_us(0) : 0;
-    char id[ULID_TEXT_CAP];
 
-    log_debug("run %s of %s, planned for %lld ms, is %s: %s", base_id_text(run->id, id), run->job,
+    log_debug("run %s of %s, planned for %lld ms, is %s: %s", ULID_TEXT(run->id), run->job,
               (long long)planned_us / 1000, run_state_name((enum run_state)run->state), run->cause);
     all.changes++;
     due_note_run(run);

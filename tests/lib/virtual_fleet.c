@@ -100,7 +100,7 @@ static const char *name_of(const struct tracked *x)
 {
     static char text[ULID_TEXT_CAP];
 
-    return base_id_text(x->id, text);
+    return ulid_format(x->id, text);
 }
 
 /* ---- what launchers and watchers see ---- */
@@ -865,7 +865,7 @@ static const char *problem_of(struct tracked *x)
         if (!virtual_node_is_down(h)) {
             struct virtual_host *was = virtual_be(h);
             fleet.pending++;
-            INSIST(job_store_get_known(h->node->store, NULL, x->id, on_record, h) == 0);
+            job_store_get_known(h->node->store, NULL, x->id, on_record, h);
             (void)virtual_be(was);
         }
     }

@@ -40,7 +40,7 @@ static struct digest digest_named(const char *name)
 {
     struct digest d = { .algo = DIGEST_NONE };
 
-    INSIST(digest_of(DIGEST_SHA256, name, strlen(name), &d) == 0);
+    digest_of(DIGEST_SHA256, name, strlen(name), &d);
     return d;
 }
 

@@ -40,10 +40,8 @@ static struct ledger_run *run_of(const struct virtual_execution *x)
 
 static const char *describe(const struct virtual_execution *x, char dst[TEXT_CAP])
 {
-    char id[ULID_TEXT_CAP];
-
     (void)snprintf(dst, TEXT_CAP, "attempt %u of run %s (%s on %s, %llu to %llu ms)", x->attempt,
-                   base_id_text(x->run, id), x->argument, x->host->name,
+                   ULID_TEXT(x->run), x->argument, x->host->name,
                    (unsigned long long)x->began_us / 1000, (unsigned long long)x->ended_us / 1000);
     return dst;
 }
@@ -341,8 +339,8 @@ static void check_order(const struct ledger_run *b, struct ledger_counts *counts
         }
         virtual_check(may_have_failed_over(a, b->began_us),
                       "run %s of %s (at %s) begins at %llu ms, before the older run %s (at %s)",
-                      base_id_text(b->id, ids[0]), b->job, b->entry->name,
-                      (unsigned long long)b->began_us / 1000, base_id_text(a->id, ids[1]),
+                      ulid_format(b->id, ids[0]), b->job, b->entry->name,
+                      (unsigned long long)b->began_us / 1000, ulid_format(a->id, ids[1]),
                       a->entry->name);
     }
 }

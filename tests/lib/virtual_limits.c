@@ -149,7 +149,6 @@ static bool is_executing(const struct ledger_run *run)
 static void check_progress(void)
 {
     const uint64_t now = virtual_now_us();
-    char id[ULID_TEXT_CAP];
 
     for (size_t i = 0; i < ARRAY_LEN(jobs) && world.calm_us < now; i++) {
         const struct ledger_run *oldest = NULL;
@@ -169,7 +168,7 @@ static void check_progress(void)
         virtual_check(now < since_us + IDLE_MAX_S * (uint64_t)SECOND_US ||
                           (oldest != NULL && is_executing(oldest)),
                       "%s is idle, and %s waits", jobs[i].name,
-                      oldest != NULL ? base_id_text(oldest->id, id) : "its schedule");
+                      oldest != NULL ? ULID_TEXT(oldest->id) : "its schedule");
     }
 }
 
@@ -620,7 +619,7 @@ static void settle(void)
 
     world.loaded = false;
     for (uint32_t s = 0; ledger_unfinished("", &oldest) != 0; s++) {
-        virtual_check(s < SETTLE_MAX_S, "run %s of %s does not end", base_id_text(oldest->id, id),
+        virtual_check(s < SETTLE_MAX_S, "run %s of %s does not end", ulid_format(oldest->id, id),
                       oldest->job);
         pass_seconds(1);
     }

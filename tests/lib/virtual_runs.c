@@ -477,7 +477,7 @@ void virtual_runs_start(uint32_t runs, struct virtual_runs_counts *counts)
         struct digest d;
         char name[16];
         int n = snprintf(name, sizeof name, "n%u", i);
-        INSIST(digest_of(DIGEST_SHA256, name, (size_t)n, &d) == 0);
+        digest_of(DIGEST_SHA256, name, (size_t)n, &d);
         all.ids[i] =
             (uint32_t)d.b[0] << 24 | (uint32_t)d.b[1] << 16 | (uint32_t)d.b[2] << 8 | d.b[3];
     }

@@ -380,7 +380,7 @@ static struct stored read_record(size_t host, struct ulid id)
     struct node *n = virtual_hosts[host].node;
     struct stored stored = { .is_read = false };
 
-    base_asked(job_store_get_known(n->store, &n->scope, id, on_record, &stored));
+    job_store_get_known(n->store, &n->scope, id, on_record, &stored);
     SCRIPT_AWAIT(stored.is_read);
     return stored;
 }

@@ -117,7 +117,6 @@ static void on_change(void *arg, const struct run *run)
 {
     const struct virtual_host *h = arg;
     const bool is_own = run_owner(run) == h->node->id32;
-    char id[ULID_TEXT_CAP];
 
     if (!all.is_checked) {
         return;
@@ -131,7 +130,7 @@ static void on_change(void *arg, const struct run *run)
     const bool is_remote_attempt = !is_own && base_is_self(h->node, str_of(run->node));
     virtual_check((x->succeeded_at & BIT(h->i)) == 0 || is_remote_attempt || !run_is_ended(run) ||
                       run->state == RUN_SUCCEEDED || x->is_cancelled || run->user_retries != 0,
-                  "run %s had succeeded at %s, and is now %s", base_id_text(run->id, id), h->name,
+                  "run %s had succeeded at %s, and is now %s", ULID_TEXT(run->id), h->name,
                   run_state_name((enum run_state)run->state));
     if (is_own && !h->dying && run->state == RUN_SUCCEEDED) {
         x->succeeded_at |= BIT(h->i);
@@ -204,18 +203,16 @@ static void check_output(const struct virtual_host *h, struct ulid id)
     const struct run run = script_record(h->i, id);
     struct sandbox_output_stat st = { .total = 0 };
     struct sandbox_output *o = NULL;
-    char text[ULID_TEXT_CAP];
 
     if (run.state != RUN_SUCCEEDED || run_owner(&run) != h->node->id32 || run.output_bytes == 0 ||
         run.output_bytes > h->node->settings.store.replicate_output_bytes) {
         return;
     }
-    virtual_check(bodies_open_output(&h->node->dirs, id, run.attempt, &o, NULL) == 0 &&
-                      sandbox_output_stat(o, SANDBOX_STDOUT, &st, NULL) == 0 &&
-                      st.total == run.output_bytes,
-                  "run %s has succeeded in a split, and its owner %s has %llu of its %llu bytes",
-                  base_id_text(id, text), h->name, (unsigned long long)st.total,
-                  (unsigned long long)run.output_bytes);
+    virtual_check(
+        bodies_open_output(&h->node->dirs, id, run.attempt, &o, NULL) == 0 &&
+            sandbox_output_stat(o, SANDBOX_STDOUT, &st, NULL) == 0 && st.total == run.output_bytes,
+        "run %s has succeeded in a split, and its owner %s has %llu of its %llu bytes",
+        ULID_TEXT(id), h->name, (unsigned long long)st.total, (unsigned long long)run.output_bytes);
     (void)sandbox_output_free(o);
 }
 
@@ -239,7 +236,7 @@ void virtual_split_finish_checks(void)
         virtual_check(s->host == NULL || x->is_cancelled,
                       "attempt %u of run %s was stopped at %llu ms, although its owner and its "
                       "executor %s were not in a minority",
-                      s->attempt, base_id_text(x->id, id), (unsigned long long)s->ended_us / 1000,
+                      s->attempt, ulid_format(x->id, id), (unsigned long long)s->ended_us / 1000,
                       s->host != NULL ? s->host->name : "");
         for (uint32_t i = 0; i < virtual_hosts_len; i++) {
             if (x->has_succeeded_in_split && !all.has_lost_disks &&

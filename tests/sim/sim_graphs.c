@@ -129,7 +129,7 @@ static int run_program(const struct virtual_execution *x, struct str payload, st
     run->flag = x->argument[2] == '1';
     run->began_us = x->attempt == 1 ? x->prepared_us : run->began_us;
     note_inputs(run, payload);
-    (void)buf_addf(output, "{\"run\":\"%s\",\"flag\":%d}", base_id_text(x->run, id), run->flag);
+    (void)buf_addf(output, "{\"run\":\"%s\",\"flag\":%d}", ulid_format(x->run, id), run->flag);
     log_debug("%s %s begins attempt %u with %s", x->argument, id, x->attempt, payload.p);
     return run->will_succeed ? 0 : 1;
 }
@@ -265,7 +265,7 @@ static void check_starts(void)
     for (const struct graph_run *r = world.runs; r < world.runs + world.runs_len; r++) {
         virtual_check(r->began_us < SECOND_US || r->is_repetition ||
                           r->began_us - SECOND_US <= find_replacement_us(r),
-                      "run %s began on a replaced input", base_id_text(r->id, id));
+                      "run %s began on a replaced input", ulid_format(r->id, id));
     }
 }
 
@@ -428,9 +428,8 @@ static void play_act(void)
     const enum act act = (enum act)draw_below(ACTS);
     struct graph_job *job = &world.jobs[1 + draw_below(world.jobs_len - 1)];
     const struct ulid id = choose_step();
-    char text[ULID_TEXT_CAP];
 
-    log_debug("user: %s (job %s, run %s)", names[act], job->name, base_id_text(id, text));
+    log_debug("user: %s (job %s, run %s)", names[act], job->name, ULID_TEXT(id));
     world.acts++;
     if (act == REPEAT || act == REPEAT_AGAIN) {
         repeat_step(id);

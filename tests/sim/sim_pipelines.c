@@ -77,9 +77,7 @@ static unsigned draw_below(size_t n)
 static void check_pipeline(const struct pipeline *p, bool good, const char *subject,
                            const char *fault)
 {
-    char id[ULID_TEXT_CAP];
-
-    virtual_check(good, "pipeline %s: %s %s", base_id_text(p->root, id), subject, fault);
+    virtual_check(good, "pipeline %s: %s %s", ULID_TEXT(p->root), subject, fault);
 }
 
 /* ---- the programs ---- */
@@ -264,9 +262,7 @@ static int run_cleanup(const struct virtual_execution *x, struct str payload)
 
 static int run_program(const struct virtual_execution *x, struct str payload, struct buf *output)
 {
-    char id[ULID_TEXT_CAP];
-
-    log_debug("%s %s begins attempt %u", x->argument, base_id_text(x->run, id), x->attempt);
+    log_debug("%s %s begins attempt %u", x->argument, ULID_TEXT(x->run), x->attempt);
     return strcmp(x->argument, "tidy") == 0 ? run_cleanup(x, payload)
                                             : run_step(x, payload, output);
 }
@@ -306,10 +302,9 @@ static bool is_confirmation(const struct pipeline *p, const char *request,
                             const struct answer_error *error)
 {
     struct virtual_host *h = virtual_be(NULL);
-    char id[ULID_TEXT_CAP];
 
     (void)virtual_be(h);
-    log_debug("%s of %s: %s", request, base_id_text(p->root, id),
+    log_debug("%s of %s: %s", request, ULID_TEXT(p->root),
               error != NULL ? error->detail : "confirmed");
     return error == NULL && !h->dying;
 }
@@ -551,12 +546,9 @@ static void play_episode(void)
 
 static void log_change(void *arg, const struct run *run)
 {
-    char id[ULID_TEXT_CAP];
-    char root[ULID_TEXT_CAP];
-
-    log_debug("%s %s of %s, epoch %u, attempt %u: %s on '%s' %s", run->job,
-              base_id_text(run->id, id), base_id_text(run_get_pipeline(run), root), run->epoch,
-              run->attempt, run_state_name((enum run_state)run->state), run->node, run->detail);
+    log_debug("%s %s of %s, epoch %u, attempt %u: %s on '%s' %s", run->job, ULID_TEXT(run->id),
+              ULID_TEXT(run_get_pipeline(run)), run->epoch, run->attempt,
+              run_state_name((enum run_state)run->state), run->node, run->detail);
 }
 
 static void on_start(struct virtual_host *h)

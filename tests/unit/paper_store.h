@@ -252,21 +252,21 @@ static inline struct run new_run(struct fixture *f, const char *job, int64_t now
 
 static inline int accept_run(struct fixture *f, const struct run *r, const char *key)
 {
-    assert_int_equal(job_store_accept_run(f->s, NULL, r, NULL, str_of(key), on_accept, f), 0);
+    job_store_accept_run(f->s, NULL, r, NULL, str_of(key), on_accept, f);
     await(f, 1);
     return f->status;
 }
 
 static inline int put(struct fixture *f, const struct run *r, const struct run *former)
 {
-    assert_int_equal(job_store_put_run(f->s, NULL, r, former, on_done, f), 0);
+    job_store_put_run(f->s, NULL, r, former, on_done, f);
     await(f, 1);
     return f->status;
 }
 
 static inline int get(struct fixture *f, struct ulid id)
 {
-    assert_int_equal(job_store_get_run(f->s, NULL, id, on_run, f), 0);
+    job_store_get_run(f->s, NULL, id, on_run, f);
     await(f, 1);
     return f->status;
 }
@@ -297,7 +297,7 @@ static inline void in_db(struct fixture *f, const char *sql)
 
 static inline void stats(struct fixture *f)
 {
-    (void)job_store_stats(f->s, NULL, 8, on_stats, f);
+    job_store_stats(f->s, NULL, 8, on_stats, f);
     await(f, 1);
 }
 

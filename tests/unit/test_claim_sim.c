@@ -154,7 +154,7 @@ static struct job_claim store_claim(size_t host, struct job_claim claim)
     struct node *n = virtual_hosts[host].node;
     struct job_claim result = { .is_known = false };
 
-    base_asked(job_store_claim(n->store, &n->scope, STR("key"), &claim, on_claim_stored, &result));
+    job_store_claim(n->store, &n->scope, STR("key"), &claim, on_claim_stored, &result);
     (void)virtual_be(was);
     SCRIPT_AWAIT(result.is_known);
     return result;

@@ -17,12 +17,12 @@ TEST(one_shot)
 {
     struct digest d;
     char text[DIGEST_TEXT_CAP];
-    assert_int_equal(digest_of(DIGEST_SHA256, "abc", 3, &d), 0);
+    digest_of(DIGEST_SHA256, "abc", 3, &d);
     assert_string_equal(digest_format(&d, text), abc);
     assert_string_equal(digest_hex(&d, text), abc + 7);
-    assert_int_equal(digest_of(DIGEST_SHA512, "abc", 3, &d), 0);
+    digest_of(DIGEST_SHA512, "abc", 3, &d);
     assert_string_equal(digest_format(&d, text), abc512);
-    assert_int_equal(digest_of(DIGEST_SHA256, NULL, 0, &d), 0);
+    digest_of(DIGEST_SHA256, NULL, 0, &d);
     assert_string_equal(digest_format(&d, text),
                         "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855");
 }

@@ -336,7 +336,7 @@ static struct image_descriptor offer(struct fixture *f, const char *repo, const 
     struct image_descriptor d = { .size = n };
     char text[DIGEST_TEXT_CAP];
     assert_true(f->things_len <= THINGS);
-    assert_int_equal(digest_of(DIGEST_SHA256, p, n, &d.digest), 0);
+    digest_of(DIGEST_SHA256, p, n, &d.digest);
     str_copy(d.media_type, sizeof(d.media_type), str_of(type));
     snprintf(t->path, sizeof(t->path), "/v2/%s/%s/%s", repo, kind,
              ref != NULL ? ref : digest_format(&d.digest, text));
@@ -497,7 +497,7 @@ TEST_WITH_FETCHER(a_lost_file)
     struct fixture *f = *state;
     struct digest d = offer_image(f, "a", "v1", "layer one");
     struct digest layer;
-    assert_int_equal(digest_of(DIGEST_SHA256, "layer one", 9, &layer), 0);
+    digest_of(DIGEST_SHA256, "layer one", 9, &layer);
     assert_int_equal(fetch(f, "a", &d, NULL, 1), 0);
     image_blob_unlink(f->store, &layer);
     assert_false(is_here(f, "", &d, NULL));
@@ -724,8 +724,8 @@ TEST_WITH_FETCHER(layers_are_told_before_the_image_is_whole)
     struct fixture *f = *state;
     struct digest d = offer_image(f, "a", NULL, "early");
     struct digest first;
-    assert_int_equal(digest_of(DIGEST_SHA256, "early", 5, &first), 0);
-    assert_int_equal(digest_of(DIGEST_SHA256, f->things[1].body.data, BIG, &f->held), 0);
+    digest_of(DIGEST_SHA256, "early", 5, &first);
+    digest_of(DIGEST_SHA256, f->things[1].body.data, BIG, &f->held);
     for (unsigned i = 1; i <= 2; i++) {
         struct image_fetch *running = NULL;
         assert_int_equal(start(f, "a", &d, NULL, 1, &running), 0);
@@ -812,7 +812,7 @@ static struct image_fetch *fetch_all_but_one_layer(struct fixture *f)
 {
     struct digest d = offer_image(f, "a", NULL, "held");
     struct image_fetch *running = NULL;
-    assert_int_equal(digest_of(DIGEST_SHA256, "held", 4, &f->held), 0);
+    digest_of(DIGEST_SHA256, "held", 4, &f->held);
     assert_int_equal(start(f, "a", &d, NULL, 1, &running), 0);
     turn_until_count(f, &f->layers_told, 1);
     assert_int_equal(f->done, 0);

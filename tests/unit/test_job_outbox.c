@@ -12,7 +12,7 @@ static int end_run(struct fixture *f, const struct run *r, size_t callbacks)
     for (uint32_t i = 0; i < callbacks; i++) {
         entries[i] = run_outbox_entry_of(r, RUN_OUTBOX_CALLBACK, i);
     }
-    assert_int_equal(job_store_end_run(f->s, NULL, r, entries, callbacks, on_run, f), 0);
+    job_store_end_run(f->s, NULL, r, entries, callbacks, on_run, f);
     await(f, 1);
     return f->status;
 }
@@ -32,8 +32,7 @@ static int deliver(struct fixture *f, const struct run *r, size_t index)
     struct run_outbox_entry entry = r->outbox.entries[index];
 
     entry.state = RUN_OUTBOX_DELIVERED;
-    assert_int_equal(
-        job_store_change_outbox(f->s, NULL, r->id, JOB_OUTBOX_MARK, &entry, 1, on_run, f), 0);
+    job_store_change_outbox(f->s, NULL, r->id, JOB_OUTBOX_MARK, &entry, 1, on_run, f);
     await(f, 1);
     return f->status;
 }
@@ -45,7 +44,7 @@ static size_t count(struct fixture *f, enum job_outbox_level level)
     struct ulid id = { { 0 } };
 
     for (size_t n = 0;;) {
-        assert_int_equal(job_store_outboxes(f->s, NULL, level, ended_us, id, on_runs, f), 0);
+        job_store_outboxes(f->s, NULL, level, ended_us, id, on_runs, f);
         await(f, 1);
         assert_int_equal(f->status, 0);
         n += f->n;
@@ -73,7 +72,7 @@ TEST(an_end_that_waits_for_others_is_written_without_them_too)
     (void)ended_run(f, later_us, 1);
     finish(&r, RUN_SUCCEEDED, later_us);
     const struct run_outbox_entry entry = run_outbox_entry_of(&r, RUN_OUTBOX_AFTER, 0);
-    assert_int_equal(job_store_end_run(f->s, NULL, &r, &entry, 1, on_run, f), 0);
+    job_store_end_run(f->s, NULL, &r, &entry, 1, on_run, f);
     close_store(f); /* nor does closing lose it */
     reopen(f);
     assert_int_equal(count(f, JOB_OUTBOX_OPEN), 2);
@@ -139,7 +138,7 @@ TEST(a_full_outbox_drops_finished_entries_first)
 
 static size_t retain(struct fixture *f, int64_t now_us)
 {
-    assert_int_equal(job_store_retain(f->s, NULL, now_us, STR(""), on_gone, f), 0);
+    job_store_retain(f->s, NULL, now_us, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return f->n;
@@ -160,7 +159,7 @@ TEST(retention_keeps_runs_and_replicas_whose_outbox_is_open)
     json_w_init(&w, &record, false);
     run_to_record(&w, &copy.run);
     copy.record = buf_str(&record);
-    assert_int_equal(job_store_replicate(f->s, NULL, &copy, 1, on_done, f), 0);
+    job_store_replicate(f->s, NULL, &copy, 1, on_done, f);
     await(f, 1);
     const struct run plain = ended_run(f, T0 + 20, 0);
     assert_int_equal(retain(f, T0 + day_us), 1);
@@ -223,7 +222,7 @@ TEST(callbacks_of_release_0_3_move_into_their_runs)
 
     finish(&removed, RUN_FAILED, T0 + 10);
     finish(&unseen, RUN_FAILED, T0 + 20);
-    assert_int_equal(job_store_accept_run(f->s, NULL, &unseen, spec, STR(""), on_accept, f), 0);
+    job_store_accept_run(f->s, NULL, &unseen, spec, STR(""), on_accept, f);
     job_free(spec);
     (void)snprintf(path, sizeof path, "%s/callbacks.db", f->dir);
     for (int start = 0; start < 2; start++) { /* as if the first had not removed the file */

@@ -30,7 +30,7 @@ static struct starts since(struct fixture *f, const char *job, int64_t after_us)
     char jobs[64];
 
     (void)snprintf(jobs, sizeof jobs, " %s ", job);
-    assert_int_equal(job_store_starts(f->s, NULL, str_of(jobs), T0 + after_us, on_starts, &s), 0);
+    job_store_starts(f->s, NULL, str_of(jobs), T0 + after_us, on_starts, &s);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return s;
@@ -87,7 +87,7 @@ static void store_replica(struct fixture *f, const struct run *run)
     json_w_init(&w, &record, false);
     run_to_record(&w, run);
     replica.record = buf_str(&record);
-    assert_int_equal(job_store_replicate(f->s, NULL, &replica, 1, on_done, f), 0);
+    job_store_replicate(f->s, NULL, &replica, 1, on_done, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_int_equal(replica.said, JOB_REPLICA_KEPT);

@@ -27,7 +27,7 @@ TEST(runs_come_back_as_they_went)
     memset(r.request_hash, 0xab, sizeof r.request_hash);
     run_set_text(r.detail, sizeof r.detail, STR("caf\xc3\xa9 \"quoted\"\n"));
     r.usage = (struct run_usage){ .measured = 1, .cpu_user_us = 123456, .samples = 9 };
-    assert_int_equal(job_store_accept_run(f->s, NULL, &r, spec, STR(""), on_accept, f), 0);
+    job_store_accept_run(f->s, NULL, &r, spec, STR(""), on_accept, f);
     assert_int_equal(f->answers, 0); /* never inside the call */
     await(f, 1);
     assert_int_equal(f->status, 0);
@@ -71,8 +71,8 @@ TEST(keys_give_one_run)
     /* Two at once are in one transaction, and still one run. */
     struct run d = new_run(f, "j", T0 + 5000);
     struct run e = new_run(f, "j", T0 + 6000);
-    (void)job_store_accept_run(f->s, NULL, &d, NULL, STR("both"), on_accept, f);
-    (void)job_store_accept_run(f->s, NULL, &e, NULL, STR("both"), on_accept, f);
+    job_store_accept_run(f->s, NULL, &d, NULL, STR("both"), on_accept, f);
+    job_store_accept_run(f->s, NULL, &e, NULL, STR("both"), on_accept, f);
     await(f, 2);
     assert_true(f->replayed && ulid_eq(f->run.id, d.id));
     unmake(f);
@@ -99,7 +99,7 @@ TEST(puts_never_go_back)
     assert_int_equal(put(f, &running, NULL), -ESTALE);
     assert_int_equal(get(f, r.id), 0);
     assert_int_equal(f->run.state, RUN_SUCCEEDED);
-    (void)job_store_attempts(f->s, NULL, r.id, on_runs, f);
+    job_store_attempts(f->s, NULL, r.id, on_runs, f);
     await(f, 1);
     assert_int_equal(f->n, 1);
     assert_int_equal(f->runs[0].attempt, 1);
@@ -120,7 +120,7 @@ static void list(struct fixture *f, const char *job, uint32_t states, struct uli
     struct run_filter filter = { .states = states, .after = after, .limit = limit };
 
     assert_int_equal(run_filter_set(&filter, "job", str_of(job), 0, NULL), 0);
-    assert_int_equal(job_store_find(f->s, NULL, &filter, NULL, on_found, f), 0);
+    job_store_find(f->s, NULL, &filter, NULL, on_found, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
 }
@@ -168,17 +168,17 @@ TEST(unfinished_runs_are_loaded_in_pieces)
 
     for (size_t i = 0; i < 600; i++) {
         struct run r = new_run(f, "j", T0 + (int64_t)i * 1000);
-        (void)job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
+        job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
         if (i % 3 == 0) {
             finish(&r, RUN_SUCCEEDED, T0);
-            (void)job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
+            job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
         }
     }
     await(f, 600);
     close_store(f);
     open_store(f, (struct job_store_config){ 0 });
     f->n = 0;
-    assert_int_equal(job_store_load_unfinished(f->s, NULL, on_piece, on_done, f), 0);
+    job_store_load_unfinished(f->s, NULL, on_piece, on_done, f);
     await(f, 1);
     assert_int_equal(f->n, 400);
     for (size_t i = 1; i < f->n; i++) {
@@ -202,11 +202,11 @@ static int put_job(struct fixture *f, const char *name, const char *text, uint32
 {
     struct job *j = job_of(name, text);
 
-    assert_int_equal(job_store_last_revision(f->s, NULL, str_of(name), on_revision, f), 0);
+    job_store_last_revision(f->s, NULL, str_of(name), on_revision, f);
     await(f, 1);
     j->revision = revision != 0 ? revision : last_revision + 1;
     j->created_us = j->updated_us = T0;
-    assert_int_equal(job_store_take_job(f->s, NULL, j, on_job, f), 0);
+    job_store_take_job(f->s, NULL, j, on_job, f);
     job_free(j);
     await(f, 1);
     return f->status;
@@ -224,20 +224,20 @@ TEST(revisions_stay_and_outlive_a_deletion)
     assert_int_equal(put_job(f, "enc", "{\"image\":\"a:2\"}", 0), 0);
     assert_true(!f->created && f->changed);
     assert_int_equal(f->job->revision, 2);
-    (void)job_store_get_job(f->s, NULL, STR("enc"), 1, on_job, f);
+    job_store_get_job(f->s, NULL, STR("enc"), 1, on_job, f);
     await(f, 1);
     assert_string_equal(f->job->image, "a:1");
-    (void)job_store_get_job(f->s, NULL, STR("enc"), 0, on_job, f);
+    job_store_get_job(f->s, NULL, STR("enc"), 0, on_job, f);
     await(f, 1);
     assert_string_equal(f->job->image, "a:2");
     assert_int_equal(f->job->created_us, T0);
-    (void)job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
+    job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
-    (void)job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
+    job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
     await(f, 1);
     assert_int_equal(f->status, -ENOENT);
-    (void)job_store_get_job(f->s, NULL, STR("enc"), 0, on_job, f);
+    job_store_get_job(f->s, NULL, STR("enc"), 0, on_job, f);
     await(f, 1);
     assert_int_equal(f->status, -ENOENT);
     assert_int_equal(put_job(f, "enc", "{\"image\":\"a:2\"}", 0), 0);
@@ -254,12 +254,12 @@ TEST(jobs_are_listed_by_name)
     for (size_t i = 0; i < 4; i++) {
         assert_int_equal(put_job(f, names[i], "{\"image\":\"a:1\"}", 0), 0);
     }
-    (void)job_store_list_jobs(f->s, NULL, STR(""), 3, on_jobs, f);
+    job_store_list_jobs(f->s, NULL, STR(""), 3, on_jobs, f);
     await(f, 1);
     assert_int_equal(f->n, 3);
     assert_true(f->more);
     assert_string_equal(f->names[0], "a");
-    (void)job_store_list_jobs(f->s, NULL, str_of(f->names[2]), 3, on_jobs, f);
+    job_store_list_jobs(f->s, NULL, str_of(f->names[2]), 3, on_jobs, f);
     await(f, 1);
     assert_int_equal(f->n, 1);
     assert_false(f->more);
@@ -277,13 +277,13 @@ TEST(a_job_that_cannot_be_read_hides_no_other)
         assert_int_equal(put_job(f, names[i], "{\"image\":\"a:1\"}", 0), 0);
     }
     in_db(f, "UPDATE job_revision SET document = '{\"later\":1}' WHERE name IN ('a', 'c', 'd')");
-    (void)job_store_list_jobs(f->s, NULL, STR(""), 1, on_jobs, f);
+    job_store_list_jobs(f->s, NULL, STR(""), 1, on_jobs, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_int_equal(f->n, 1);
     assert_true(f->more);
     assert_string_equal(f->names[0], "b");
-    (void)job_store_list_jobs(f->s, NULL, STR("b"), 1, on_jobs, f);
+    job_store_list_jobs(f->s, NULL, STR("b"), 1, on_jobs, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_int_equal(f->n, 0);
@@ -307,16 +307,16 @@ TEST(runs_know_their_document)
     job_make_run(f->job, ulid_next(&f->gen, 1700000000000, 5), T0, &r);
     assert_int_equal(accept_run(f, &r, ""), 0);
     assert_int_equal(put_job(f, "enc", "{\"image\":\"a:2\",\"command\":[\"two\"]}", 0), 0);
-    (void)job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
+    job_store_delete_job(f->s, NULL, STR("enc"), on_done, f);
     await(f, 1);
     /* Kept as long as the run is. */
     keep(f, 1000, 0, 0);
-    (void)job_store_retain(f->s, NULL, T0, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(get(f, r.id), 0);
     assert_true(f->has_spec);
     assert_string_equal(f->job->command.v[0], "one");
-    (void)job_store_get_job(f->s, NULL, STR("enc"), 2, on_job, f);
+    job_store_get_job(f->s, NULL, STR("enc"), 2, on_job, f);
     await(f, 1);
     assert_int_equal(f->status, -ENOENT);
     unmake(f);
@@ -339,10 +339,10 @@ TEST(retention_keeps_the_last_revisions_of_a_job)
             assert_int_equal(accept_run(f, &r, ""), 0);
         }
     }
-    (void)job_store_retain(f->s, NULL, T0, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0, STR(""), on_gone, f);
     await(f, 1);
     for (unsigned revision = 1; revision <= APPLIED; revision++) {
-        (void)job_store_get_job(f->s, NULL, STR("enc"), revision, on_job, f);
+        job_store_get_job(f->s, NULL, STR("enc"), revision, on_job, f);
         await(f, 1);
         assert_int_equal(f->status, revision == 1 || revision == 3 ? -ENOENT : 0);
     }
@@ -363,7 +363,7 @@ TEST(retention_is_by_age_and_bytes)
             assert_int_equal(put(f, &r[i], NULL), 0);
         }
     }
-    (void)job_store_stats(f->s, NULL, 8, on_stats, f);
+    job_store_stats(f->s, NULL, 8, on_stats, f);
     await(f, 1);
     assert_int_equal(f->stats.runs, 10);
     assert_int_equal(f->stats.by_state[RUN_SUCCEEDED], 8);
@@ -376,17 +376,17 @@ TEST(retention_is_by_age_and_bytes)
     assert_int_equal(f->jobs[0].last_us, r[9].created_us);
     /* Those that ended more than 5 seconds before second 8: 0, 1, 2, 3. */
     keep(f, 4999, 0, 0);
-    (void)job_store_retain(f->s, NULL, T0 + 8000000, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0 + 8000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 4);
     assert_true(ulid_eq(f->gone[0].id, r[0].id));
     assert_int_equal(f->gone[0].attempts, 1);
     /* Four are left; the bytes of two and a half may be: two more go. */
     keep(f, 0, 0, 5 * EACH / 2);
-    (void)job_store_retain(f->s, NULL, T0 + 8000000, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0 + 8000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 2);
-    (void)job_store_stats(f->s, NULL, 8, on_stats, f);
+    job_store_stats(f->s, NULL, 8, on_stats, f);
     await(f, 1);
     assert_int_equal(f->stats.runs, 4);
     assert_int_equal(f->stats.kept_bytes, 2 * EACH);
@@ -410,7 +410,7 @@ TEST(keys_outlast_their_runs_for_a_day_and_up_to_a_cap)
         assert_int_equal(put(f, &r[i], NULL), 0);
     }
     job_store_set_retention(f->s, &(struct job_retention){ .bytes = 1, .expired_max = 2 });
-    (void)job_store_retain(f->s, NULL, T0 + 1000000, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0 + 1000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, ARRAY_LEN(r));
     for (size_t i = 0; i < ARRAY_LEN(r); i++) {
@@ -420,9 +420,9 @@ TEST(keys_outlast_their_runs_for_a_day_and_up_to_a_cap)
         assert_int_equal(f->replayed, i != 0);
         assert_true(i == 0 || (f->run.is_deleted && ulid_eq(f->run.id, r[i].id)));
     }
-    (void)job_store_retain(f->s, NULL, later_us, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, later_us, STR(""), on_gone, f);
     await(f, 1);
-    (void)job_store_get_tombstone(f->s, NULL, r[2].id, on_run, f);
+    job_store_get_tombstone(f->s, NULL, r[2].id, on_run, f);
     await(f, 1);
     assert_int_equal(f->status, -ENOENT);
     job_store_counters(f->s, &counters);
@@ -433,7 +433,7 @@ TEST(keys_outlast_their_runs_for_a_day_and_up_to_a_cap)
 static void retain_twice(struct fixture *f, int64_t now_us, struct str tenants)
 {
     for (int i = 0; i < 2; i++) {
-        (void)job_store_retain(f->s, NULL, now_us, tenants, on_gone, f);
+        job_store_retain(f->s, NULL, now_us, tenants, on_gone, f);
         await(f, 1);
     }
 }
@@ -534,7 +534,7 @@ static size_t evict_down_to(struct fixture *f, uint64_t runs, const char *tenant
 
     keep(f, 0, 0, runs * RUN_BYTES);
     do {
-        (void)job_store_retain(f->s, NULL, T0 + 1000000, str_of(tenants), on_gone, f);
+        job_store_retain(f->s, NULL, T0 + 1000000, str_of(tenants), on_gone, f);
         await(f, 1);
         deleted += f->n;
     } while (f->n != 0);
@@ -614,7 +614,7 @@ TEST(what_failed_stays_longer)
     }
     /* Ten seconds later, five are enough: for those that did not fail. */
     keep(f, 5000, 60000, 0);
-    (void)job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 2);
     assert_int_equal(get(f, r[0].id), -ENOENT);
@@ -623,11 +623,11 @@ TEST(what_failed_stays_longer)
     assert_int_equal(get(f, r[4].id), 0);
     /* Too much is too much; then their own time. */
     keep(f, 5000, 60000, 5 * (100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ROW_BYTES) / 2);
-    (void)job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 1);
     keep(f, 5000, 60000, 0);
-    (void)job_store_retain(f->s, NULL, T0 + 61000000, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0 + 61000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 2);
     unmake(f);
@@ -644,7 +644,7 @@ TEST(a_small_run_writes_less_than_40_kib)
         finish(&r, RUN_SUCCEEDED, T0 + i * 1000 + 1);
         assert_int_equal(put(f, &r, NULL), 0);
     }
-    (void)job_store_stats(f->s, NULL, 8, on_stats, f);
+    job_store_stats(f->s, NULL, 8, on_stats, f);
     await(f, 1);
     assert_in_range(f->stats.file_bytes / RUNS, 2048, 40 * 1024);
     unmake(f);
@@ -683,7 +683,7 @@ TEST(a_full_disk_refuses_and_recovers)
         }
     }
     keep(f, 1, 0, 0);
-    (void)job_store_retain(f->s, NULL, T0 + 1000000, STR(""), on_gone, f);
+    job_store_retain(f->s, NULL, T0 + 1000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_true(f->n >= 20);
@@ -715,7 +715,7 @@ TEST(requests_beyond_the_cap_are_refused)
     struct run r = new_run(f, "j", T0);
 
     for (int i = 0; i < 3; i++) {
-        (void)job_store_get_run(f->s, NULL, r.id, on_run, f);
+        job_store_get_run(f->s, NULL, r.id, on_run, f);
     }
     await(f, 3);
     assert_int_equal(get(f, r.id), -ENOENT);
@@ -736,7 +736,7 @@ TEST(the_cap_says_enobufs)
 
     full_answers = 0;
     for (int i = 0; i < 5; i++) {
-        (void)job_store_get_run(f->s, NULL, r.id, count_full, f);
+        job_store_get_run(f->s, NULL, r.id, count_full, f);
     }
     while (full_answers < 3) {
         assert_int_not_equal(uv_run(&f->uv, UV_RUN_ONCE), 0);
@@ -750,9 +750,9 @@ TEST(closing_writes_what_waits)
     struct fixture *f = make();
     struct run r = new_run(f, "j", T0);
 
-    (void)job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
+    job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
     run_move(&r, RUN_PLACED, T0);
-    (void)job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
+    job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
     close_store(f);
     assert_int_equal(f->answers, 1);
     assert_int_equal(f->status, 0);
@@ -781,7 +781,7 @@ TEST(version_1_is_migrated)
     finish(&former, RUN_FAILED, T0);
     r.attempt = 2;
     assert_int_equal(put(f, &r, &former), 0);
-    (void)job_store_attempts(f->s, NULL, r.id, on_runs, f);
+    job_store_attempts(f->s, NULL, r.id, on_runs, f);
     await(f, 1);
     assert_int_equal(f->n, 1);
     unmake(f);
@@ -848,7 +848,7 @@ static void crash_child(struct fixture *f)
     /* Callbacks come in order, so the number of the last one tells them all. */
     for (uint32_t i = 0;; i++) {
         struct run r = new_run(f, "j", T0 + (int64_t)i * 1000);
-        (void)job_store_accept_run(f->s, NULL, &r, NULL, STR(""), crash_acknowledged, NULL);
+        job_store_accept_run(f->s, NULL, &r, NULL, STR(""), crash_acknowledged, NULL);
         (void)uv_run(&f->uv, i % 16 == 15 ? UV_RUN_ONCE : UV_RUN_NOWAIT);
     }
 }
@@ -889,7 +889,7 @@ TEST(after_kill_9_all_that_was_acknowledged_is_there)
         struct run r = new_run(f, "j", T0 + (int64_t)i * 1000);
         assert_int_equal(get(f, r.id), 0);
     }
-    (void)job_store_stats(f->s, NULL, 8, on_stats, f);
+    job_store_stats(f->s, NULL, 8, on_stats, f);
     await(f, 1);
     assert_true(f->stats.runs >= last);
     assert_int_equal(f->stats.by_state[RUN_QUEUED], f->stats.runs);
@@ -907,7 +907,7 @@ TEST(ten_thousand_accepts)
         unsigned batch = N - i < BATCH ? N - i : BATCH;
         for (unsigned k = 0; k < batch; k++) {
             struct run r = new_run(f, "j", T0 + (int64_t)(i + k) * 1000);
-            (void)job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
+            job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
         }
         await(f, batch);
         assert_int_equal(f->status, 0);

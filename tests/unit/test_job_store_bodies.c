@@ -55,7 +55,7 @@ static uint64_t commits(const struct fixture *f)
 
 static int end(struct fixture *f, const struct run *r)
 {
-    assert_int_equal(job_store_end_run(f->s, NULL, r, NULL, 0, on_run, f), 0);
+    job_store_end_run(f->s, NULL, r, NULL, 0, on_run, f);
     await(f, 1);
     return f->status;
 }
@@ -63,7 +63,7 @@ static int end(struct fixture *f, const struct run *r)
 static void retain_all(struct fixture *f, int64_t now_us)
 {
     do {
-        assert_int_equal(job_store_retain(f->s, NULL, now_us, STR(""), on_gone, f), 0);
+        job_store_retain(f->s, NULL, now_us, STR(""), on_gone, f);
         await(f, 1);
         assert_int_equal(f->status, 0);
     } while (f->more);
@@ -83,7 +83,7 @@ static enum job_replica_said replicate(struct fixture *f, const struct run *run,
     json_w_init(&w, &text, false);
     run_to_record(&w, run);
     v.record = buf_str(&text);
-    assert_int_equal(job_store_replicate(f->s, NULL, &v, 1, on_done, f), 0);
+    job_store_replicate(f->s, NULL, &v, 1, on_done, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return v.said;
@@ -128,7 +128,7 @@ TEST(a_payload_that_is_not_accepted_is_not_kept)
     assert_int_equal(accept_run(f, &replay, "key"), 0);
     assert_true(f->replayed);
     expect(f, payload_of(&replay), NULL);
-    assert_int_equal(job_store_forget(f->s, NULL, first.id, on_done, f), 0);
+    job_store_forget(f->s, NULL, first.id, on_done, f);
     await(f, 1);
     expect(f, payload_of(&first), NULL);
     unmake(f);
@@ -263,7 +263,7 @@ TEST(version_3_has_its_copies_payloads_moved)
              " ALTER TABLE job_revision DROP COLUMN applied_by; PRAGMA user_version = 3;");
     open_store(f, (struct job_store_config){ 0 });
     job_replica_take_over(&r, SELF, NULL, 0);
-    assert_int_equal(job_store_adopt(f->s, NULL, &r, on_done, f), 0);
+    job_store_adopt(f->s, NULL, &r, on_done, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     expect(f, payload_of(&r), "in");
@@ -292,7 +292,7 @@ TEST(retention_gives_pages_back)
         r = new_run(f, "", T0);
         finish(&r, RUN_SUCCEEDED, T0 + 1);
         stage(f, payload_of(&r), large);
-        assert_int_equal(job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f), 0);
+        job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
     }
     await(f, RUNS);
     assert_true(file_bytes(f) > (uint64_t)RUNS / 2 * JOB_BODY_MAX);

@@ -27,7 +27,7 @@ static struct job_replica receive(struct fixture *f, const struct run *run, cons
     run_to_record(&w, run);
     v.record = buf_str(&text);
     v.payload = str_of(payload != NULL ? payload : "");
-    assert_int_equal(job_store_replicate(f->s, NULL, &v, 1, on_done, f), 0);
+    job_store_replicate(f->s, NULL, &v, 1, on_done, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return v;
@@ -41,7 +41,7 @@ static struct job_replica replicate(struct fixture *f, const struct run *run, co
 static int adopt(struct fixture *f, struct run run)
 {
     job_replica_take_over(&run, SELF, NULL, 0);
-    assert_int_equal(job_store_adopt(f->s, NULL, &run, on_done, f), 0);
+    job_store_adopt(f->s, NULL, &run, on_done, f);
     await(f, 1);
     return f->status;
 }
@@ -99,7 +99,7 @@ TEST(a_run_that_is_taken_over_during_a_read_is_found_once)
     r.owner = 9;
     r.batch_len = r.batch_index = 1;
     assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
-    assert_int_equal(job_store_batched(f->s, NULL, run_batch(&r), 1, on_batched, f), 0);
+    job_store_batched(f->s, NULL, run_batch(&r), 1, on_batched, f);
     uv_sem_wait(&reader_is_between);
     const int adopted = adopt(f, r);
     uv_sem_post(&reader_may_go_on);
@@ -145,8 +145,7 @@ TEST(unfinished_copies_are_listed_without_reading_the_ended_ones)
         assert_int_equal(replicate(f, &r, "x").said, JOB_REPLICA_KEPT);
     }
     for (size_t left = 3; left != 0; left--) {
-        assert_int_equal(job_store_all_replicas(f->s, NULL, last.owner, last.id, 10, on_runs, f),
-                         0);
+        job_store_all_replicas(f->s, NULL, last.owner, last.id, 10, on_runs, f);
         await(f, 1);
         assert_int_equal(f->n, left);
         last = f->runs[0];
@@ -186,7 +185,7 @@ static void on_copy(void *arg, int status, const struct run *run, const struct j
 
 static int read_replica(struct fixture *f, struct ulid id)
 {
-    assert_int_equal(job_store_get_replica(f->s, NULL, id, on_copy, f), 0);
+    job_store_get_replica(f->s, NULL, id, on_copy, f);
     await(f, 1);
     return f->status;
 }
@@ -294,7 +293,7 @@ TEST(who_gave_a_run_up_gets_its_payload)
     r.epoch = 2;
     assert_int_equal(replicate(f, &r, NULL).said, JOB_REPLICA_DEMOTED);
     assert_int_equal(replicate(f, &r, "payload").said, JOB_REPLICA_KEPT);
-    assert_int_equal(job_store_get_replica(f->s, NULL, r.id, on_copy, f), 0);
+    job_store_get_replica(f->s, NULL, r.id, on_copy, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_string_equal(f->names[0], "payload");
@@ -318,7 +317,7 @@ TEST(an_end_that_did_not_stand_goes_with_its_run)
     assert_int_equal(replicate(f, &other, NULL).said, JOB_REPLICA_REFUSED);
     assert_int_equal(get(f, r.id), 0);
     assert_int_equal(f->run.merged, 1);
-    assert_int_equal(job_store_retain(f->s, NULL, T0 + 5000000, STR(""), on_gone, f), 0);
+    job_store_retain(f->s, NULL, T0 + 5000000, STR(""), on_gone, f);
     await(f, 1);
     assert_int_equal(f->n, 1);
     /* Were it there again, nothing would be known of it. */
@@ -349,7 +348,7 @@ static bool is_node_owed(struct fixture *f, uint32_t node, uint64_t disk_id)
 {
     struct job_disk disk = { .node = node, .disk = disk_id };
 
-    assert_int_equal(job_store_note_disks(f->s, NULL, &disk, 1, on_done, f), 0);
+    job_store_note_disks(f->s, NULL, &disk, 1, on_done, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     return disk.is_owed;
@@ -375,10 +374,10 @@ TEST(a_replica_node_remembers_whose_ended_run_was_adopted)
     assert_true(is_node_owed(f, 9, 1));
     assert_true(is_node_owed(f, 9, 1)); /* until it has confirmed */
     assert_false(is_node_owed(f, 11, 1));
-    assert_int_equal(job_store_list_owed(f->s, NULL, 9, (struct ulid){}, on_runs, f), 0);
+    job_store_list_owed(f->s, NULL, 9, (struct ulid){}, on_runs, f);
     await(f, 1);
     assert_true(f->n == 1 && f->runs[0].owner == 11);
-    assert_int_equal(job_store_clear_owed(f->s, NULL, &page, on_done, f), 0);
+    job_store_clear_owed(f->s, NULL, &page, on_done, f);
     await(f, 1);
     assert_false(is_node_owed(f, 9, 1));
     unmake(f);
@@ -410,7 +409,7 @@ TEST(a_retried_run_is_no_surplus_replica_of_a_higher_epoch)
     surplus.run.owner = 11;
     surplus.run.epoch = 3;
     finish(&surplus.run, RUN_SUCCEEDED, T0 + 1);
-    assert_int_equal(job_store_replicate(f->s, NULL, &surplus, 1, on_done, f), 0);
+    job_store_replicate(f->s, NULL, &surplus, 1, on_done, f);
     await(f, 1);
     assert_int_equal(surplus.said, JOB_REPLICA_REFUSED);
     assert_int_equal(read_replica(f, retried.id), 0);

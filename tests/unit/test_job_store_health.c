@@ -69,7 +69,7 @@ TEST(an_unanswered_write_is_a_hang_but_a_stalled_process_is_not)
     struct run r = new_run(f, "j", T0);
 
     assert_int_equal(pass_time(f, 1000), 0);
-    assert_int_equal(job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f), 0);
+    job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
     now_ms += 60000;
     for (int ms = 1000; ms < JOB_STORE_HUNG_MS; ms += TICK_MS, now_ms += TICK_MS) {
         assert_int_equal(job_store_check_health(f->s, now_ms), 0);

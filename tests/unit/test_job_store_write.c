@@ -19,7 +19,7 @@ TEST(lazy_puts_arrive)
 
     assert_int_equal(accept_run(f, &r, ""), 0);
     run_move(&r, RUN_PLACED, T0 + 1);
-    assert_int_equal(job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL), 0);
+    job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
     uint64_t until = sys_mono_ms() + 5000;
     do {
         assert_int_equal(get(f, r.id), 0);
@@ -27,14 +27,14 @@ TEST(lazy_puts_arrive)
     } while (f->run.state != RUN_PLACED);
     /* In order with a durable one that follows at once. */
     run_move(&r, RUN_PREPARING, T0 + 2);
-    assert_int_equal(job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL), 0);
+    job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
     run_move(&r, RUN_RUNNING, T0 + 3);
     assert_int_equal(put(f, &r, NULL), 0);
     assert_int_equal(get(f, r.id), 0);
     assert_int_equal(f->run.state, RUN_RUNNING);
     /* One that fails is counted. */
     r.id.b[0] ^= 1;
-    assert_int_equal(job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL), 0);
+    job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
     struct job_store_counters n = { 0 };
     while (n.lazy_failed == 0) {
         (void)uv_run(&f->uv, UV_RUN_ONCE);
@@ -53,11 +53,11 @@ TEST(a_later_put_takes_an_earlier_ones_place)
     assert_int_equal(accept_run(f, &r, ""), 0);
     job_store_counters(f->s, &before);
     run_move(&r, RUN_PLACED, T0 + 1);
-    assert_int_equal(job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL), 0);
+    job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
     run_move(&r, RUN_PREPARING, T0 + 2);
-    assert_int_equal(job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL), 0);
+    job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
     run_move(&r, RUN_RUNNING, T0 + 3);
-    assert_int_equal(job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL), 0);
+    job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
     run_move(&r, RUN_SUCCEEDED, T0 + 4);
     assert_int_equal(put(f, &r, NULL), 0);
     job_store_counters(f->s, &n);
@@ -73,10 +73,10 @@ TEST(a_later_put_takes_an_earlier_ones_place)
     struct run former = r;
     run_move(&r, RUN_QUEUED, T0 + 12);
     r.attempt = 2;
-    assert_int_equal(job_store_put_run(f->s, NULL, &r, &former, NULL, NULL), 0);
+    job_store_put_run(f->s, NULL, &r, &former, NULL, NULL);
     finish(&r, RUN_SUCCEEDED, T0 + 13);
     assert_int_equal(put(f, &r, NULL), 0);
-    (void)job_store_attempts(f->s, NULL, r.id, on_runs, f);
+    job_store_attempts(f->s, NULL, r.id, on_runs, f);
     await(f, 1);
     assert_int_equal(f->n, 1);
     /* Nor is one dropped for an older one. */
@@ -86,7 +86,7 @@ TEST(a_later_put_takes_an_earlier_ones_place)
     assert_int_equal(accept_run(f, &r, ""), 0);
     old = r;
     r.attempt = 2;
-    assert_int_equal(job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL), 0);
+    job_store_put_run(f->s, NULL, &r, NULL, NULL, NULL);
     assert_int_equal(put(f, &old, NULL), -ESTALE);
     assert_int_equal(get(f, r.id), 0);
     assert_int_equal(f->run.attempt, 2);
@@ -127,14 +127,14 @@ TEST(a_request_that_failed_halfway_leaves_nothing)
     v[1].run.id = bad.id;
     struct run before = new_run(f, "j", T0 + 2000);
     struct run after = new_run(f, "k", T0 + 3000);
-    (void)job_store_accept_run(f->s, NULL, &before, NULL, STR("key"), on_accept, f);
-    (void)job_store_replicate(f->s, NULL, v, 2, on_replicated, f);
-    (void)job_store_accept_run(f->s, NULL, &after, NULL, STR(""), on_accept, f);
+    job_store_accept_run(f->s, NULL, &before, NULL, STR("key"), on_accept, f);
+    job_store_replicate(f->s, NULL, v, 2, on_replicated, f);
+    job_store_accept_run(f->s, NULL, &after, NULL, STR(""), on_accept, f);
     await(f, 3);
     assert_int_equal(f->status, 0);
     assert_int_equal(replicated, -EBADMSG);
     struct ulid none = { { 0 } };
-    (void)job_store_all_replicas(f->s, NULL, 0, none, 10, on_runs, f);
+    job_store_all_replicas(f->s, NULL, 0, none, 10, on_runs, f);
     await(f, 1);
     assert_int_equal(f->status, 0);
     assert_int_equal(f->n, 0);
@@ -155,11 +155,11 @@ TEST(many_jobs_are_counted_right)
     for (int i = 0; i < 300; i++) {
         (void)snprintf(name, sizeof name, "j%d", i % 150);
         struct run r = new_run(f, name, T0 + i);
-        (void)job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
+        job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
         if (i >= 150) {
             finish(&r, RUN_SUCCEEDED, T0 + 1000);
             r.output_bytes = 10;
-            (void)job_store_put_run(f->s, NULL, &r, NULL, on_done, f);
+            job_store_put_run(f->s, NULL, &r, NULL, on_done, f);
         }
     }
     await(f, 450);
@@ -187,14 +187,14 @@ TEST(a_long_history_goes_in_pieces)
     for (int i = 0; i < 400; i++) {
         (void)snprintf(key, sizeof key, "k%d", i);
         struct run r = new_run(f, "j", T0 + i);
-        (void)job_store_accept_run(f->s, NULL, &r, NULL, str_of(key), on_accept, f);
+        job_store_accept_run(f->s, NULL, &r, NULL, str_of(key), on_accept, f);
         finish(&r, i % 4 == 0 ? RUN_FAILED : RUN_SUCCEEDED, T0 + 1000 + i);
-        (void)job_store_put_run(f->s, NULL, &r, NULL, on_done, f);
+        job_store_put_run(f->s, NULL, &r, NULL, on_done, f);
     }
     await(f, 800);
     job_store_set_retention(f->s, &limits);
     do {
-        (void)job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
+        job_store_retain(f->s, NULL, T0 + 10000000, STR(""), on_gone, f);
         await(f, 1);
         assert_int_equal(f->status, 0);
         assert_in_range(f->n, 0, 200);

@@ -86,7 +86,7 @@ static void check_periods(size_t len)
     for (size_t host = 0; host < NODES; host++) {
         struct node *n = virtual_hosts[host].node;
         is_read = false;
-        base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_runs_found, NULL));
+        job_store_find(n->store, &n->scope, &filter, NULL, on_runs_found, NULL);
         SCRIPT_AWAIT(is_read);
     }
     for (const struct period *p = periods; p < periods + len; p++) {

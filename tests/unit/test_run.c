@@ -264,7 +264,7 @@ static void a_run(struct rng *g, struct run *r)
     r->output_bytes = some(g, INT64_MAX);
     r->log_bytes = some(g, INT64_MAX);
     if (rng_below(g, 2) == 0) {
-        (void)digest_of(DIGEST_SHA256, r->id.b, sizeof r->id.b, &r->image_digest);
+        digest_of(DIGEST_SHA256, r->id.b, sizeof r->id.b, &r->image_digest);
     }
     for (size_t i = 0; i < sizeof r->request_hash; i++) {
         r->request_hash[i] = (uint8_t)rng_u64(g);

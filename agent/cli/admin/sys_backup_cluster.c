@@ -149,7 +149,7 @@ static int manifest_get(struct saving *s, const char *repository, const struct d
     if (status != 200) {
         return cli_problem(status, buf_str(out), NULL, e);
     }
-    (void)digest_of(d->algo, out->data, out->len, &got);
+    digest_of(d->algo, out->data, out->len, &got);
     return digest_eq(&got, d)
                ? 0
                : err_say(e, -EBADMSG, "the node's copy of %s does not match its digest", text);

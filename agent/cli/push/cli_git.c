@@ -174,7 +174,7 @@ bool cli_git_file_has_content(struct cli_git_file file, struct str content)
             (void)buf_addc(&with_lf, content.p[i]);
         }
     }
-    (void)digest_of(DIGEST_SHA256, content.p, content.n, &digest);
+    digest_of(DIGEST_SHA256, content.p, content.n, &digest);
     (void)buf_addf(&pointer, "version https://git-lfs.github.com/spec/v1\noid %s\nsize %zu\n",
                    DIGEST_TEXT(&digest), content.n);
     return is_object_name(file.hash, content) || is_object_name(file.hash, buf_str(&with_lf)) ||

@@ -227,7 +227,7 @@ static int compute_hash(struct step_args *x, const struct json *base, struct err
     if (buf_error(&all) != 0) {
         return err_set(e, -ENOMEM, "cannot hash the inputs of the install step");
     }
-    (void)digest_of(DIGEST_SHA256, all.data, all.len, &key);
+    digest_of(DIGEST_SHA256, all.data, all.len, &key);
     (void)snprintf(x->hash, sizeof x->hash, "%.*s", IMAGE_INSTALL_TAG_DIGITS,
                    DIGEST_HEX_TEXT(&key));
     return 0;

@@ -432,7 +432,7 @@ static int push_made(struct push *p, const struct image_descriptor *config,
     if (rc != 0) {
         return err_set(e, rc, "cannot create the manifest");
     }
-    (void)digest_of(DIGEST_SHA256, manifest.data, manifest.len, &d);
+    digest_of(DIGEST_SHA256, manifest.data, manifest.len, &d);
     rc = cli_upload_manifest(&p->to, buf_str(&manifest), IMAGE_TYPE_OCI_MANIFEST,
                              reference_of(p, &d, text), e);
     if (rc == 0) {
@@ -542,7 +542,7 @@ static int push_config(struct push *p, const struct digest *layer, struct image_
     memset(ret, 0, sizeof(*ret));
     INSIST(str_copy(ret->media_type, sizeof(ret->media_type), STR(IMAGE_TYPE_OCI_CONFIG)) == 0);
     ret->size = text.len;
-    (void)digest_of(DIGEST_SHA256, text.data, text.len, &ret->digest);
+    digest_of(DIGEST_SHA256, text.data, text.len, &ret->digest);
     if (rc != 0) {
         return err_set(e, rc, "cannot create the image's configuration");
     }

@@ -28,7 +28,8 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     (void)buf_addf(&text, " %" PRIu32 " %s %" PRIu64 " %s %.*s", run->revision,
                    digest_format(&run->image_digest, image), secrets,
                    job->worker.per_key ? run->profile : "", STR_ARG(devices));
-    return buf_error(&text) != 0 ? -ENOBUFS : digest_of(DIGEST_SHA256, text.data, text.len, ret);
+    digest_of(DIGEST_SHA256, text.data, text.len, ret);
+    return buf_error(&text);
 }
 
 static bool is_ours_to_set(const struct spec_input *in, const struct invoke_lambda_row *row)

@@ -64,9 +64,7 @@ static bool head_read(struct cur *c, struct head *ret)
 
 static int note_open(const struct executor_worker *w, int flags)
 {
-    char id[ULID_TEXT_CAP];
-
-    return openat(w->pool->node->dirs.workers, base_id_text(w->facts.id, id),
+    return openat(w->pool->node->dirs.workers, ULID_TEXT(w->facts.id),
                   O_RDWR | O_NOFOLLOW | O_CLOEXEC | flags, 0600);
 }
 
@@ -118,9 +116,7 @@ void executor_note_extensions(const struct executor_worker *w)
 
 void executor_note_remove(struct executor_worker *w)
 {
-    char id[ULID_TEXT_CAP];
-
-    files_remove(w->pool->node->dirs.workers, base_id_text(w->facts.id, id));
+    files_remove(w->pool->node->dirs.workers, ULID_TEXT(w->facts.id));
     w->note = fd_close(w->note);
 }
 

@@ -78,7 +78,6 @@ static void w_worker(struct node *n, struct executor_worker *w,
     const struct invocation *v = w != NULL ? invocation_of(w) : NULL;
     int64_t idle_since_us = 0;
     struct telemetry_reading unused;
-    char id[ULID_TEXT_CAP];
 
     if (w != NULL) {
         (void)executor_worker_measure(w, &unused);
@@ -87,7 +86,7 @@ static void w_worker(struct node *n, struct executor_worker *w,
         }
     }
     json_w_obj(out);
-    json_kv_cstr(out, "id", base_id_text(f->id, id));
+    json_kv_cstr(out, "id", ULID_TEXT(f->id));
     json_kv_cstr(out, "job", f->job);
     json_kv_u64(out, "revision", f->revision);
     json_kv_cstr(out, "node", n->settings.node.name);
@@ -97,7 +96,7 @@ static void w_worker(struct node *n, struct executor_worker *w,
         json_kv_cstr(out, "key", f->key);
     }
     json_kv_u64(out, "runs", f->runs);
-    w_text(out, "run", v != NULL ? base_id_text(v->id, id) : "");
+    w_text(out, "run", v != NULL ? ULID_TEXT(v->id) : "");
     json_kv_time(out, "started_at", f->started_us);
     json_kv_time(out, "idle_since", idle_since_us);
     json_w_key(out, "init_seconds");

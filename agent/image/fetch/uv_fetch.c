@@ -420,7 +420,7 @@ static int check_document(struct fetch_job *job, struct err *e)
     struct str text = buf_str(&doc->text);
     const struct digest *want = doc->digest.algo != DIGEST_NONE ? &doc->digest : &job->said;
     struct digest got;
-    (void)digest_of(want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256, text.p, text.n, &got);
+    digest_of(want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256, text.p, text.n, &got);
     if (want->algo != DIGEST_NONE && !digest_eq(want, &got)) {
         return err_say(e, -EBADMSG, "digest mismatch: expected %s, received %s", DIGEST_TEXT(want),
                        DIGEST_TEXT(&got));

@@ -11,7 +11,7 @@ static int finish(struct image_document *d, struct err *e)
                        d->text.max);
     }
     d->blob.size = d->text.len;
-    (void)digest_of(DIGEST_SHA256, d->text.data, d->text.len, &d->blob.digest);
+    digest_of(DIGEST_SHA256, d->text.data, d->text.len, &d->blob.digest);
     return 0;
 }
 

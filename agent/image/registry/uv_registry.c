@@ -510,7 +510,7 @@ static int check_digest(struct image_reg_job *job)
     struct str text = buf_str(&job->body);
     const struct digest *want = &job->route.ref.digest;
     enum digest_algo algo = want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256;
-    (void)digest_of(algo, text.p, text.n, &job->info.digest);
+    digest_of(algo, text.p, text.n, &job->info.digest);
     if (want->algo != DIGEST_NONE && !digest_eq(want, &job->info.digest)) {
         return err_say(&job->error, -EBADMSG,
                        "the manifest does not match the digest in the request");

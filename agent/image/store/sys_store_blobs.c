@@ -275,7 +275,7 @@ int image_blob_load(struct image_store *s, const struct digest *d, size_t max, s
         return err_set(e, (int)n, "cannot read blob %s", text);
     }
     buf_grow(out, (size_t)n);
-    (void)digest_of(d->algo, p, (size_t)n, &got);
+    digest_of(d->algo, p, (size_t)n, &got);
     return digest_eq(&got, d) ? 0 : err_say(e, -EBADMSG, "blob %s is damaged on disk", text);
 }
 

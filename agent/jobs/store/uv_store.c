@@ -351,7 +351,7 @@ static void hand_over(struct store_lane *l, struct list *requests)
     }
 }
 
-int job_store_send(struct job_store *s, enum store_lane_id lane, struct store_request *q)
+void job_store_send(struct job_store *s, enum store_lane_id lane, struct store_request *q)
 {
     int err = take_request(s);
     struct list alone;
@@ -359,26 +359,23 @@ int job_store_send(struct job_store *s, enum store_lane_id lane, struct store_re
     count_pending(s, q);
     if (err != 0) {
         fail_soon(s, q, err);
-        return 0;
+        return;
     }
     list_init(&alone);
     list_push_back(&alone, &q->link);
     hand_over(&s->lanes[lane], &alone);
-    return 0;
 }
 
-int job_store_read(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
-                   store_free_fn *free_op, job_store_done_fn *done, void *arg)
-{
-    return job_store_send(s, STORE_READER,
-                          job_store_request_new(scope, work, op, free_op, done, arg));
-}
-
-int job_store_write(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
+void job_store_read(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
                     store_free_fn *free_op, job_store_done_fn *done, void *arg)
 {
-    return job_store_send(s, STORE_WRITER,
-                          job_store_request_new(scope, work, op, free_op, done, arg));
+    job_store_send(s, STORE_READER, job_store_request_new(scope, work, op, free_op, done, arg));
+}
+
+void job_store_write(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
+                     store_free_fn *free_op, job_store_done_fn *done, void *arg)
+{
+    job_store_send(s, STORE_WRITER, job_store_request_new(scope, work, op, free_op, done, arg));
 }
 
 /* --- on the loop: lazy writes, which have no callback --- */

@@ -269,7 +269,7 @@ void job_store_flush_bodies(struct job_store *s, uint64_t until_ms)
         struct store_request *q =
             job_store_request_new(NULL, job_store_write_bodies, due, job_store_free_op, NULL, NULL);
         q->bodies = due;
-        (void)job_store_send(s, STORE_WRITER, q);
+        job_store_send(s, STORE_WRITER, q);
     }
 }
 
@@ -292,8 +292,8 @@ static int drop_body(struct job_db *db, void *key)
 void job_store_drop_body(struct job_store *s, struct job_body_key key)
 {
     if (forget(s->bodies, key)) {
-        (void)job_store_write(s, NULL, drop_body, mem_dup(&key, sizeof key), job_store_free_op,
-                              NULL, NULL);
+        job_store_write(s, NULL, drop_body, mem_dup(&key, sizeof key), job_store_free_op, NULL,
+                        NULL);
     }
 }
 

@@ -26,13 +26,13 @@ static void report_claim(void *op, int status)
     x->fn(x->arg, status, status == 0 ? &x->claim : NULL);
 }
 
-int job_store_claim(struct job_store *s, struct scope *scope, struct str key,
-                    const struct job_claim *claim, job_store_claim_fn *fn, void *arg)
+void job_store_claim(struct job_store *s, struct scope *scope, struct str key,
+                     const struct job_claim *claim, job_store_claim_fn *fn, void *arg)
 {
     struct claiming *x = STORE_OP(claiming, fn, arg, store_name_of(key), *claim);
 
     REQUIRE(key.n > 0);
-    return job_store_write(s, scope, claim_key, x, job_store_free_op, report_claim, x);
+    job_store_write(s, scope, claim_key, x, job_store_free_op, report_claim, x);
 }
 
 /* --- reading keys --- */
@@ -72,14 +72,14 @@ static int list_keys(struct job_db *db, void *op)
                        store_name_str(&x->after), x->now_us, &x->keys);
 }
 
-int job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys which,
-                   struct str after, int64_t now_us, job_store_keys_fn *fn, void *arg)
+void job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys which,
+                    struct str after, int64_t now_us, job_store_keys_fn *fn, void *arg)
 {
     struct keys_read *x =
         STORE_OP(keys_read, .fn = fn, .arg = arg, .which = which, .after = store_name_of(after),
                  .now_us = now_us, .keys = BUF_INIT(JOB_TEXT_MAX));
 
-    return job_store_read(s, scope, list_keys, x, free_keys_read, report_keys, x);
+    job_store_read(s, scope, list_keys, x, free_keys_read, report_keys, x);
 }
 
 static int read_key(struct job_db *db, void *op)
@@ -89,13 +89,13 @@ static int read_key(struct job_db *db, void *op)
     return job_db_read_key(db, &x->run, x->now_us, &x->keys);
 }
 
-int job_store_read_key(struct job_store *s, struct scope *scope, const struct run *run,
-                       job_store_keys_fn *fn, void *arg)
+void job_store_read_key(struct job_store *s, struct scope *scope, const struct run *run,
+                        job_store_keys_fn *fn, void *arg)
 {
     struct keys_read *x = STORE_OP(keys_read, .fn = fn, .arg = arg, .run = run->id,
                                    .now_us = run->created_us, .keys = BUF_INIT(JOB_TEXT_MAX));
 
-    return job_store_read(s, scope, read_key, x, free_keys_read, report_keys, x);
+    job_store_read(s, scope, read_key, x, free_keys_read, report_keys, x);
 }
 
 static int put_expired(struct job_db *db, void *op)
@@ -105,9 +105,8 @@ static int put_expired(struct job_db *db, void *op)
     return job_db_put_expired_run(db, &k->claim.run, str_of(k->tombstone));
 }
 
-int job_store_put_expired(struct job_store *s, struct scope *scope, const struct job_store_key *k,
-                          job_store_done_fn *fn, void *arg)
+void job_store_put_expired(struct job_store *s, struct scope *scope, const struct job_store_key *k,
+                           job_store_done_fn *fn, void *arg)
 {
-    return job_store_write(s, scope, put_expired, mem_dup(k, sizeof *k), job_store_free_op, fn,
-                           arg);
+    job_store_write(s, scope, put_expired, mem_dup(k, sizeof *k), job_store_free_op, fn, arg);
 }

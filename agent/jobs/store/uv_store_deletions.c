@@ -91,8 +91,8 @@ static void free_retaining(void *op)
     mem_free(x);
 }
 
-int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
-                     job_store_gone_fn *fn, void *arg)
+void job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
+                      job_store_gone_fn *fn, void *arg)
 {
     struct retaining *x = STORE_OP(retaining, .deleted = { .store = s, .fn = fn, .arg = arg },
                                    .now_us = now_us, .keep = s->cfg.retention, .dirfd = s->dirfd,
@@ -101,7 +101,7 @@ int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, s
 
     buf_init(&s->reads, STORE_READS_MAX * sizeof(struct ulid));
     (void)buf_addstr(&x->tenants, tenants);
-    return job_store_write(s, scope, retain, x, free_retaining, report_retained, x);
+    job_store_write(s, scope, retain, x, free_retaining, report_retained, x);
 }
 
 void job_store_note_read(struct job_store *s, struct ulid id)
@@ -130,12 +130,12 @@ static int apply_evictions(struct job_db *db, void *op)
     return job_db_apply_evictions(db, x->page, x->now_us, x->deleted.runs, &x->deleted.len);
 }
 
-int job_store_apply_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
-                              int64_t now_us, job_store_gone_fn *fn, void *arg)
+void job_store_apply_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                               int64_t now_us, job_store_gone_fn *fn, void *arg)
 {
     struct evicting *x = STORE_OP(evicting, { .store = s, .fn = fn, .arg = arg }, page, now_us);
 
-    return job_store_write(s, scope, apply_evictions, x, job_store_free_op, report_deleted, x);
+    job_store_write(s, scope, apply_evictions, x, job_store_free_op, report_deleted, x);
 }
 
 /* --- tombstones --- */
@@ -158,14 +158,14 @@ static int delete_runs(struct job_db *db, void *op)
     return r;
 }
 
-int job_store_delete_runs(struct job_store *s, struct scope *scope, const struct run *tombstone,
-                          int64_t deleted_us, job_store_gone_fn *fn, void *arg)
+void job_store_delete_runs(struct job_store *s, struct scope *scope, const struct run *tombstone,
+                           int64_t deleted_us, job_store_gone_fn *fn, void *arg)
 {
     struct deleting *x =
         STORE_OP(deleting, { .store = s, .fn = fn, .arg = arg }, *tombstone, deleted_us);
 
     job_store_lazy_first(s, &tombstone->id);
-    return job_store_write(s, scope, delete_runs, x, job_store_free_op, report_deleted, x);
+    job_store_write(s, scope, delete_runs, x, job_store_free_op, report_deleted, x);
 }
 
 static int check_closed(struct job_db *db, void *run)
@@ -176,11 +176,10 @@ static int check_closed(struct job_db *db, void *run)
     return r == 0 && is_open ? -EBUSY : r;
 }
 
-int job_store_check_closed(struct job_store *s, struct scope *scope, const struct run *run,
-                           job_store_done_fn *fn, void *arg)
+void job_store_check_closed(struct job_store *s, struct scope *scope, const struct run *run,
+                            job_store_done_fn *fn, void *arg)
 {
-    return job_store_read(s, scope, check_closed, mem_dup(run, sizeof *run), job_store_free_op, fn,
-                          arg);
+    job_store_read(s, scope, check_closed, mem_dup(run, sizeof *run), job_store_free_op, fn, arg);
 }
 
 static int expire_tombstones(struct job_db *db, void *before_us)
@@ -188,8 +187,8 @@ static int expire_tombstones(struct job_db *db, void *before_us)
     return job_db_expire_tombstones(db, *(const int64_t *)before_us);
 }
 
-int job_store_expire_tombstones(struct job_store *s, int64_t before_us)
+void job_store_expire_tombstones(struct job_store *s, int64_t before_us)
 {
-    return job_store_write(s, NULL, expire_tombstones, mem_dup(&before_us, sizeof before_us),
-                           job_store_free_op, NULL, NULL);
+    job_store_write(s, NULL, expire_tombstones, mem_dup(&before_us, sizeof before_us),
+                    job_store_free_op, NULL, NULL);
 }

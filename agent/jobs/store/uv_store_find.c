@@ -74,12 +74,11 @@ static void free_search(void *op)
 
 static void report_found(void *op, int status);
 
-static int send_search(struct store_search *x, enum store_lane_id lane)
+static void send_search(struct store_search *x, enum store_lane_id lane)
 {
     x->requests++;
-    return job_store_send(
-        x->store, lane,
-        job_store_request_new(x->scope, find_runs, x, free_search, report_found, x));
+    job_store_send(x->store, lane,
+                   job_store_request_new(x->scope, find_runs, x, free_search, report_found, x));
 }
 
 static void report_found(void *op, int status)
@@ -99,8 +98,8 @@ static void report_found(void *op, int status)
     (void)send_search(x, STORE_SEARCHER);
 }
 
-int job_store_find(struct job_store *s, struct scope *scope, const struct run_filter *f,
-                   const struct job_store_members *members, job_store_found_fn *fn, void *arg)
+void job_store_find(struct job_store *s, struct scope *scope, const struct run_filter *f,
+                    const struct job_store_members *members, job_store_found_fn *fn, void *arg)
 {
     REQUIRE(f->limit >= 1 && f->limit <= JOB_STORE_LIST_MAX);
     const size_t others = members != NULL ? members->others_len : 0;
@@ -113,5 +112,5 @@ int job_store_find(struct job_store *s, struct scope *scope, const struct run_fi
         x->members = (struct job_store_members){ members->self, x->others, others };
         x->has_members = true;
     }
-    return send_search(x, STORE_READER);
+    send_search(x, STORE_READER);
 }

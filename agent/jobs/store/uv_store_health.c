@@ -38,7 +38,7 @@ static void scan_if_due(struct job_store *s, uint64_t now_ms)
     h->scan_ms = h->scan_ms != 0 ? h->scan_ms : now_ms + SCAN_AFTER_MS;
     if (now_ms >= h->scan_ms) {
         h->scan_ms = UINT64_MAX;
-        (void)job_store_read(s, NULL, scan_pages, NULL, NULL, finish_scan, NULL);
+        job_store_read(s, NULL, scan_pages, NULL, NULL, finish_scan, NULL);
     }
 }
 
@@ -73,7 +73,7 @@ static void probe_if_due(struct job_store *s, uint64_t now_ms)
     }
     h->is_probing = true;
     h->probed_ms = now_ms;
-    (void)job_store_write(s, NULL, write_probe, NULL, NULL, finish_probe, h);
+    job_store_write(s, NULL, write_probe, NULL, NULL, finish_probe, h);
 }
 
 void job_store_note_write(struct job_store *s, int status)

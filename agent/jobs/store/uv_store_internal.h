@@ -173,18 +173,18 @@ struct job_store {
 };
 
 /* Has work(op) called on the reader's or the writer's thread, and then done(arg) and free_op(op) on
- * the loop. Without `done`, a failure is counted. Without `free_op`, the caller owns `op`. They
- * return 0: failures go to `done`. */
-int job_store_read(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
-                   store_free_fn *free_op, job_store_done_fn *done, void *arg);
-int job_store_write(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
+ * the loop. Without `done`, a failure is counted. Without `free_op`, the caller owns `op`. All
+ * failures go to `done`. */
+void job_store_read(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
                     store_free_fn *free_op, job_store_done_fn *done, void *arg);
+void job_store_write(struct job_store *s, struct scope *scope, store_work_fn *work, void *op,
+                     store_free_fn *free_op, job_store_done_fn *done, void *arg);
 void job_store_free_op(void *op); /* for a struct that owns no further memory */
 /* The same in two steps, for a caller that sets further members of the request. */
 struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work, void *op,
                                             store_free_fn *free_op, job_store_done_fn *done,
                                             void *arg);
-int job_store_send(struct job_store *s, enum store_lane_id lane, struct store_request *q);
+void job_store_send(struct job_store *s, enum store_lane_id lane, struct store_request *q);
 /* Holds a request with a struct store_put back for up to STORE_LAZY_MS, so that a later write of
  * the same run can replace it. No other write of that run may be held back. */
 void job_store_send_lazily(struct job_store *s, struct store_request *q);

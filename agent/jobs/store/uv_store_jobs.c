@@ -39,8 +39,8 @@ static void free_job_op(void *op)
     mem_free(x);
 }
 
-static int write_revision(struct job_store *s, struct scope *scope, store_work_fn *work,
-                          const struct job *job, job_store_job_fn *fn, void *arg)
+static void write_revision(struct job_store *s, struct scope *scope, store_work_fn *work,
+                           const struct job *job, job_store_job_fn *fn, void *arg)
 {
     struct job_op *x =
         STORE_OP(job_op, .fn = fn, .arg = arg, .name = store_name_of(str_of(job->name)),
@@ -50,7 +50,7 @@ static int write_revision(struct job_store *s, struct scope *scope, store_work_f
     job_to_text(job, &x->text);
     x->version = (struct job_db_version){ job->revision, job->created_us, job->updated_us, "" };
     memcpy(x->version.applied_by, job->applied_by, sizeof job->applied_by);
-    return job_store_write(s, scope, work, x, free_job_op, report_job, x);
+    job_store_write(s, scope, work, x, free_job_op, report_job, x);
 }
 
 static int take_job(struct job_db *db, void *op)
@@ -64,10 +64,10 @@ static int take_job(struct job_db *db, void *op)
                                     &x->is_created, &x->is_changed, &x->job);
 }
 
-int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
-                       job_store_job_fn *fn, void *arg)
+void job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
+                        job_store_job_fn *fn, void *arg)
 {
-    return write_revision(s, scope, take_job, job, fn, arg);
+    write_revision(s, scope, take_job, job, fn, arg);
 }
 
 static int add_revision(struct job_db *db, void *op)
@@ -80,10 +80,10 @@ static int add_revision(struct job_db *db, void *op)
                : job_db_add_revision(db, store_name_str(&x->name), &x->version, buf_str(&x->text));
 }
 
-int job_store_add_revision(struct job_store *s, struct scope *scope, const struct job *job,
-                           job_store_job_fn *fn, void *arg)
+void job_store_add_revision(struct job_store *s, struct scope *scope, const struct job *job,
+                            job_store_job_fn *fn, void *arg)
 {
-    return write_revision(s, scope, add_revision, job, fn, arg);
+    write_revision(s, scope, add_revision, job, fn, arg);
 }
 
 static int get_job(struct job_db *db, void *op)
@@ -93,13 +93,13 @@ static int get_job(struct job_db *db, void *op)
     return job_db_get_job(db, store_name_str(&x->name), x->version.revision, &x->job);
 }
 
-int job_store_get_job(struct job_store *s, struct scope *scope, struct str name, uint32_t revision,
-                      job_store_job_fn *fn, void *arg)
+void job_store_get_job(struct job_store *s, struct scope *scope, struct str name, uint32_t revision,
+                       job_store_job_fn *fn, void *arg)
 {
     struct job_op *x = STORE_OP(job_op, .fn = fn, .arg = arg, .name = job_name_of(name),
                                 .version.revision = revision);
 
-    return job_store_read(s, scope, get_job, x, free_job_op, report_job, x);
+    job_store_read(s, scope, get_job, x, free_job_op, report_job, x);
 }
 
 static int delete_job(struct job_db *db, void *name)
@@ -107,13 +107,12 @@ static int delete_job(struct job_db *db, void *name)
     return job_db_delete_job(db, store_name_str(name));
 }
 
-int job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
-                         job_store_done_fn *fn, void *arg)
+void job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
+                          job_store_done_fn *fn, void *arg)
 {
     const struct store_name copy = job_name_of(name);
 
-    return job_store_write(s, scope, delete_job, mem_dup(&copy, sizeof copy), job_store_free_op, fn,
-                           arg);
+    job_store_write(s, scope, delete_job, mem_dup(&copy, sizeof copy), job_store_free_op, fn, arg);
 }
 
 struct revision_read {
@@ -137,15 +136,15 @@ static void report_revision(void *op, int status)
     x->fn(x->arg, status, status == 0 ? x->revision : 0);
 }
 
-int job_store_last_revision(struct job_store *s, struct scope *scope, struct str name,
-                            job_store_revision_fn *fn, void *arg)
+void job_store_last_revision(struct job_store *s, struct scope *scope, struct str name,
+                             job_store_revision_fn *fn, void *arg)
 {
     struct revision_read *x = STORE_OP(revision_read, fn, arg, job_name_of(name), 0);
     struct store_request *q =
         job_store_request_new(scope, get_last_revision, x, job_store_free_op, report_revision, x);
 
     q->takes_work = true;
-    return job_store_send(s, STORE_WRITER, q);
+    job_store_send(s, STORE_WRITER, q);
 }
 
 /* --- pages of jobs --- */
@@ -179,12 +178,12 @@ static void free_jobs_read(void *op)
     mem_free(x);
 }
 
-static int read_jobs(struct job_store *s, struct scope *scope, store_work_fn *work,
-                     struct jobs_read *x)
+static void read_jobs(struct job_store *s, struct scope *scope, store_work_fn *work,
+                      struct jobs_read *x)
 {
     REQUIRE(x->limit >= 1 && x->limit <= JOB_STORE_LIST_MAX);
     x->jobs = mem_calloc(x->limit, sizeof x->jobs[0]);
-    return job_store_read(s, scope, work, x, free_jobs_read, report_jobs, x);
+    job_store_read(s, scope, work, x, free_jobs_read, report_jobs, x);
 }
 
 static int list_jobs(struct job_db *db, void *op)
@@ -194,13 +193,13 @@ static int list_jobs(struct job_db *db, void *op)
     return job_db_list_jobs(db, store_name_str(&x->name), x->limit, x->jobs, &x->len, &x->more);
 }
 
-int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
-                        job_store_jobs_fn *fn, void *arg)
+void job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
+                         job_store_jobs_fn *fn, void *arg)
 {
     const struct store_name name = store_name_of(str_slice(after, 0, JOB_STORE_KEY_MAX));
 
-    return read_jobs(s, scope, list_jobs,
-                     STORE_OP(jobs_read, .fn = fn, .arg = arg, .name = name, .limit = limit));
+    read_jobs(s, scope, list_jobs,
+              STORE_OP(jobs_read, .fn = fn, .arg = arg, .name = name, .limit = limit));
 }
 
 static int list_revisions(struct job_db *db, void *op)
@@ -211,12 +210,12 @@ static int list_revisions(struct job_db *db, void *op)
                                  &x->more);
 }
 
-int job_store_list_revisions(struct job_store *s, struct scope *scope, struct str name,
-                             uint32_t below, size_t limit, job_store_jobs_fn *fn, void *arg)
+void job_store_list_revisions(struct job_store *s, struct scope *scope, struct str name,
+                              uint32_t below, size_t limit, job_store_jobs_fn *fn, void *arg)
 {
-    return read_jobs(s, scope, list_revisions,
-                     STORE_OP(jobs_read, .fn = fn, .arg = arg, .name = job_name_of(name),
-                              .below = below, .limit = limit));
+    read_jobs(s, scope, list_revisions,
+              STORE_OP(jobs_read, .fn = fn, .arg = arg, .name = job_name_of(name), .below = below,
+                       .limit = limit));
 }
 
 /* --- lists as text --- */
@@ -241,13 +240,13 @@ static void free_text_read(void *op)
     mem_free(op);
 }
 
-static int read_text(struct job_store *s, struct scope *scope, store_work_fn *work, struct str part,
-                     job_store_images_fn *fn, void *arg)
+static void read_text(struct job_store *s, struct scope *scope, store_work_fn *work,
+                      struct str part, job_store_images_fn *fn, void *arg)
 {
     struct text_read *x =
         STORE_OP(text_read, fn, arg, store_name_of(part), BUF_INIT((size_t)64 << 20));
 
-    return job_store_read(s, scope, work, x, free_text_read, report_text, x);
+    job_store_read(s, scope, work, x, free_text_read, report_text, x);
 }
 
 static int list_images(struct job_db *db, void *op)
@@ -257,10 +256,10 @@ static int list_images(struct job_db *db, void *op)
     return job_db_list_images(db, store_name_str(&x->part), &x->text);
 }
 
-int job_store_list_images(struct job_store *s, struct scope *scope, struct str part,
-                          job_store_images_fn *fn, void *arg)
+void job_store_list_images(struct job_store *s, struct scope *scope, struct str part,
+                           job_store_images_fn *fn, void *arg)
 {
-    return read_text(s, scope, list_images, part, fn, arg);
+    read_text(s, scope, list_images, part, fn, arg);
 }
 
 static int list_gone_jobs(struct job_db *db, void *op)
@@ -268,10 +267,10 @@ static int list_gone_jobs(struct job_db *db, void *op)
     return job_db_list_gone_jobs(db, &((struct text_read *)op)->text);
 }
 
-int job_store_list_gone_jobs(struct job_store *s, struct scope *scope, job_store_images_fn *fn,
-                             void *arg)
+void job_store_list_gone_jobs(struct job_store *s, struct scope *scope, job_store_images_fn *fn,
+                              void *arg)
 {
-    return read_text(s, scope, list_gone_jobs, STR(""), fn, arg);
+    read_text(s, scope, list_gone_jobs, STR(""), fn, arg);
 }
 
 /* --- statistics --- */
@@ -300,14 +299,14 @@ static void report_stats(void *op, int status)
     x->fn(x->arg, status, ok ? &x->stats : NULL, x->jobs, ok ? x->len : 0);
 }
 
-int job_store_stats(struct job_store *s, struct scope *scope, size_t jobs_max,
-                    job_store_stats_fn *fn, void *arg)
+void job_store_stats(struct job_store *s, struct scope *scope, size_t jobs_max,
+                     job_store_stats_fn *fn, void *arg)
 {
-    return job_store_stats_of(s, scope, STR(""), jobs_max, fn, arg);
+    job_store_stats_of(s, scope, STR(""), jobs_max, fn, arg);
 }
 
-int job_store_stats_of(struct job_store *s, struct scope *scope, struct str wanted, size_t jobs_max,
-                       job_store_stats_fn *fn, void *arg)
+void job_store_stats_of(struct job_store *s, struct scope *scope, struct str wanted,
+                        size_t jobs_max, job_store_stats_fn *fn, void *arg)
 {
     const size_t limit = jobs_max < STORE_STATS_JOBS_MAX ? jobs_max : STORE_STATS_JOBS_MAX;
     struct stats_read *x = mem_zalloc(sizeof *x + (limit + 1) * sizeof x->jobs[0]);
@@ -315,5 +314,5 @@ int job_store_stats_of(struct job_store *s, struct scope *scope, struct str want
     *x = (struct stats_read){
         .fn = fn, .arg = arg, .wanted = store_name_of(wanted), .limit = limit
     };
-    return job_store_read(s, scope, get_stats, x, job_store_free_op, report_stats, x);
+    job_store_read(s, scope, get_stats, x, job_store_free_op, report_stats, x);
 }

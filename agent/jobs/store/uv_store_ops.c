@@ -54,8 +54,9 @@ static void free_accepting(void *op)
     mem_free(op);
 }
 
-int job_store_accept_run(struct job_store *s, struct scope *scope, const struct run *run,
-                         const struct job *spec, struct str key, job_store_accept_fn *fn, void *arg)
+void job_store_accept_run(struct job_store *s, struct scope *scope, const struct run *run,
+                          const struct job *spec, struct str key, job_store_accept_fn *fn,
+                          void *arg)
 {
     struct accepting *x = STORE_OP(accepting, .fn = fn, .arg = arg, .run = *run,
                                    .key = store_name_of(key), .spec = BUF_INIT(JOB_TEXT_MAX));
@@ -66,7 +67,7 @@ int job_store_accept_run(struct job_store *s, struct scope *scope, const struct 
         job_to_text(spec, &x->spec);
     }
     q->takes_work = true;
-    return job_store_send(s, STORE_WRITER, with_bodies(s, q, &run->id, &x->bodies));
+    job_store_send(s, STORE_WRITER, with_bodies(s, q, &run->id, &x->bodies));
 }
 
 /* --- put --- */
@@ -97,21 +98,21 @@ static struct store_put *new_put(const struct run *run, const struct run *former
     return x;
 }
 
-int job_store_put_run(struct job_store *s, struct scope *scope, const struct run *run,
-                      const struct run *former, job_store_done_fn *fn, void *arg)
+void job_store_put_run(struct job_store *s, struct scope *scope, const struct run *run,
+                       const struct run *former, job_store_done_fn *fn, void *arg)
 {
     const bool lazily = fn == NULL && !job_store_has_staged(s, &run->id);
 
     if (job_store_lazy_replace(s, run, lazily && former == NULL)) {
-        return 0;
+        return;
     }
     struct store_put *x = new_put(run, former);
     struct store_request *q = job_store_request_new(scope, put_run, x, free_put, fn, arg);
     if (lazily) {
         job_store_send_lazily(s, q);
-        return 0;
+        return;
     }
-    return job_store_send(s, STORE_WRITER, with_bodies(s, q, &run->id, &x->bodies));
+    job_store_send(s, STORE_WRITER, with_bodies(s, q, &run->id, &x->bodies));
 }
 
 static int revise_run(struct job_db *db, void *op)
@@ -123,15 +124,15 @@ static int revise_run(struct job_db *db, void *op)
     return r != 0 ? r : job_db_revise(db, &x->run, buf_str(&x->spec));
 }
 
-int job_store_revise_run(struct job_store *s, struct scope *scope, const struct run *run,
-                         const struct run *former, const struct job *spec, job_store_done_fn *fn,
-                         void *arg)
+void job_store_revise_run(struct job_store *s, struct scope *scope, const struct run *run,
+                          const struct run *former, const struct job *spec, job_store_done_fn *fn,
+                          void *arg)
 {
     struct store_put *x = new_put(run, former);
 
     (void)job_store_lazy_replace(s, run, false);
     job_to_text(spec, &x->spec);
-    return job_store_write(s, scope, revise_run, x, free_put, fn, arg);
+    job_store_write(s, scope, revise_run, x, free_put, fn, arg);
 }
 
 /* --- ends, and their outboxes --- */
@@ -191,9 +192,9 @@ static uint32_t wait_limit_of(const struct run *run)
     return part < STORE_WAIT_LIMIT_US ? (uint32_t)part : STORE_WAIT_LIMIT_US;
 }
 
-int job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
-                      const struct run_outbox_entry *entries, size_t n, job_store_run_fn *fn,
-                      void *arg)
+void job_store_end_run(struct job_store *s, struct scope *scope, const struct run *run,
+                       const struct run_outbox_entry *entries, size_t n, job_store_run_fn *fn,
+                       void *arg)
 {
     struct outbox_write *x = STORE_OP(outbox_write, .fn = fn, .arg = arg, .run = *run);
     struct store_request *q = new_outbox_request(scope, end_run, x, entries, n);
@@ -201,7 +202,7 @@ int job_store_end_run(struct job_store *s, struct scope *scope, const struct run
     REQUIRE(run_is_ended(run) && fn != NULL);
     (void)job_store_lazy_replace(s, run, false);
     q->wait_limit_us = wait_limit_of(run);
-    return job_store_send(s, STORE_WRITER, with_bodies(s, q, &run->id, &x->bodies));
+    job_store_send(s, STORE_WRITER, with_bodies(s, q, &run->id, &x->bodies));
 }
 
 static int change_outbox(struct job_db *db, void *op)
@@ -211,15 +212,15 @@ static int change_outbox(struct job_db *db, void *op)
     return job_db_outbox_change(db, &x->id, x->how, x->entries, x->len, &x->run);
 }
 
-int job_store_change_outbox(struct job_store *s, struct scope *scope, struct ulid id,
-                            enum job_outbox_change how, const struct run_outbox_entry *entries,
-                            size_t n, job_store_run_fn *fn, void *arg)
+void job_store_change_outbox(struct job_store *s, struct scope *scope, struct ulid id,
+                             enum job_outbox_change how, const struct run_outbox_entry *entries,
+                             size_t n, job_store_run_fn *fn, void *arg)
 {
     struct outbox_write *x = STORE_OP(outbox_write, .fn = fn, .arg = arg, .id = id, .how = how);
     struct store_request *q = new_outbox_request(scope, change_outbox, x, entries, n);
 
     q->wait_limit_us = STORE_WAIT_LIMIT_US; /* no client waits for this write */
-    return job_store_send(s, STORE_WRITER, q);
+    job_store_send(s, STORE_WRITER, q);
 }
 
 struct progress_write {
@@ -240,11 +241,11 @@ static int set_progress(struct job_db *db, void *op)
     return job_db_put(db, &run, NULL);
 }
 
-int job_store_set_progress(struct job_store *s, struct scope *scope, struct ulid id,
-                           const struct run_progress *progress, job_store_done_fn *fn, void *arg)
+void job_store_set_progress(struct job_store *s, struct scope *scope, struct ulid id,
+                            const struct run_progress *progress, job_store_done_fn *fn, void *arg)
 {
-    return job_store_write(s, scope, set_progress, STORE_OP(progress_write, id, *progress),
-                           job_store_free_op, fn, arg);
+    job_store_write(s, scope, set_progress, STORE_OP(progress_write, id, *progress),
+                    job_store_free_op, fn, arg);
 }
 
 /* --- adopting and deleting runs --- */
@@ -254,12 +255,11 @@ static int adopt_run(struct job_db *db, void *run)
     return job_db_adopt(db, run);
 }
 
-int job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,
-                    job_store_done_fn *fn, void *arg)
+void job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,
+                     job_store_done_fn *fn, void *arg)
 {
     job_store_lazy_first(s, &run->id);
-    return job_store_write(s, scope, adopt_run, mem_dup(run, sizeof *run), job_store_free_op, fn,
-                           arg);
+    job_store_write(s, scope, adopt_run, mem_dup(run, sizeof *run), job_store_free_op, fn, arg);
 }
 
 static int forget_run(struct job_db *db, void *id)
@@ -269,11 +269,10 @@ static int forget_run(struct job_db *db, void *id)
     return r != 0 && r != -ENOENT ? r : job_db_bodies_delete(db, id);
 }
 
-int job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
-                     job_store_done_fn *fn, void *arg)
+void job_store_forget(struct job_store *s, struct scope *scope, struct ulid id,
+                      job_store_done_fn *fn, void *arg)
 {
     job_store_lazy_first(s, &id);
     job_store_forget_bodies(s, id, 0);
-    return job_store_write(s, scope, forget_run, mem_dup(&id, sizeof id), job_store_free_op, fn,
-                           arg);
+    job_store_write(s, scope, forget_run, mem_dup(&id, sizeof id), job_store_free_op, fn, arg);
 }

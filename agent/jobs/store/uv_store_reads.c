@@ -48,10 +48,10 @@ static void free_run_read(void *op)
     mem_free(x);
 }
 
-static int read_run(struct job_store *s, struct scope *scope, store_work_fn *work,
-                    struct run_read *x)
+static void read_run(struct job_store *s, struct scope *scope, store_work_fn *work,
+                     struct run_read *x)
 {
-    return job_store_read(s, scope, work, x, free_run_read, report_run, x);
+    job_store_read(s, scope, work, x, free_run_read, report_run, x);
 }
 
 static int get_run(struct job_db *db, void *op)
@@ -61,10 +61,10 @@ static int get_run(struct job_db *db, void *op)
     return job_db_get(db, &x->id, &x->run, &x->spec);
 }
 
-int job_store_get_run(struct job_store *s, struct scope *scope, struct ulid id,
-                      job_store_run_fn *fn, void *arg)
+void job_store_get_run(struct job_store *s, struct scope *scope, struct ulid id,
+                       job_store_run_fn *fn, void *arg)
 {
-    return read_run(s, scope, get_run, STORE_OP(run_read, .id = id, .on_run = fn, .arg = arg));
+    read_run(s, scope, get_run, STORE_OP(run_read, .id = id, .on_run = fn, .arg = arg));
 }
 
 static int get_record(struct job_db *db, void *op)
@@ -74,10 +74,10 @@ static int get_record(struct job_db *db, void *op)
     return job_db_get(db, &x->id, &x->run, NULL);
 }
 
-int job_store_get_record(struct job_store *s, struct scope *scope, struct ulid id,
-                         job_store_run_fn *fn, void *arg)
+void job_store_get_record(struct job_store *s, struct scope *scope, struct ulid id,
+                          job_store_run_fn *fn, void *arg)
 {
-    return read_run(s, scope, get_record, STORE_OP(run_read, .id = id, .on_run = fn, .arg = arg));
+    read_run(s, scope, get_record, STORE_OP(run_read, .id = id, .on_run = fn, .arg = arg));
 }
 
 static int get_known(struct job_db *db, void *op)
@@ -89,10 +89,10 @@ static int get_known(struct job_db *db, void *op)
     return x->is_own ? r : job_db_read_one(db, JOB_ST_REPLICA_GET, &x->id, &x->run);
 }
 
-int job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id,
-                        job_store_known_fn *fn, void *arg)
+void job_store_get_known(struct job_store *s, struct scope *scope, struct ulid id,
+                         job_store_known_fn *fn, void *arg)
 {
-    return read_run(s, scope, get_known, STORE_OP(run_read, .id = id, .on_known = fn, .arg = arg));
+    read_run(s, scope, get_known, STORE_OP(run_read, .id = id, .on_known = fn, .arg = arg));
 }
 
 static int get_payload(struct job_db *db, struct run_read *x)
@@ -110,10 +110,10 @@ static int get_whole(struct job_db *db, void *op)
     return r != 0 ? r : get_payload(db, op);
 }
 
-int job_store_get_whole(struct job_store *s, struct scope *scope, struct ulid id,
-                        job_store_whole_fn *fn, void *arg)
+void job_store_get_whole(struct job_store *s, struct scope *scope, struct ulid id,
+                         job_store_whole_fn *fn, void *arg)
 {
-    return read_run(s, scope, get_whole, STORE_OP(run_read, .id = id, .on_whole = fn, .arg = arg));
+    read_run(s, scope, get_whole, STORE_OP(run_read, .id = id, .on_whole = fn, .arg = arg));
 }
 
 static int get_replica(struct job_db *db, void *op)
@@ -124,11 +124,10 @@ static int get_replica(struct job_db *db, void *op)
     return r != 0 ? r : get_payload(db, x);
 }
 
-int job_store_get_replica(struct job_store *s, struct scope *scope, struct ulid id,
-                          job_store_whole_fn *fn, void *arg)
+void job_store_get_replica(struct job_store *s, struct scope *scope, struct ulid id,
+                           job_store_whole_fn *fn, void *arg)
 {
-    return read_run(s, scope, get_replica,
-                    STORE_OP(run_read, .id = id, .on_whole = fn, .arg = arg));
+    read_run(s, scope, get_replica, STORE_OP(run_read, .id = id, .on_whole = fn, .arg = arg));
 }
 
 static int get_tombstone(struct job_db *db, void *op)
@@ -139,11 +138,10 @@ static int get_tombstone(struct job_db *db, void *op)
     return r == -ENOENT ? job_db_read_one(db, JOB_ST_EXPIRED_GET, &x->id, &x->run) : r;
 }
 
-int job_store_get_tombstone(struct job_store *s, struct scope *scope, struct ulid id,
-                            job_store_run_fn *fn, void *arg)
+void job_store_get_tombstone(struct job_store *s, struct scope *scope, struct ulid id,
+                             job_store_run_fn *fn, void *arg)
 {
-    return read_run(s, scope, get_tombstone,
-                    STORE_OP(run_read, .id = id, .on_run = fn, .arg = arg));
+    read_run(s, scope, get_tombstone, STORE_OP(run_read, .id = id, .on_run = fn, .arg = arg));
 }
 
 /* --- pages of runs --- */
@@ -176,12 +174,11 @@ static void free_page_read(void *op)
 }
 
 /* With a limit of 0, `work` allocates the runs. */
-static int read_page(struct job_store *s, struct scope *scope, enum store_lane_id lane,
-                     store_work_fn *work, struct page_read *x)
+static void read_page(struct job_store *s, struct scope *scope, enum store_lane_id lane,
+                      store_work_fn *work, struct page_read *x)
 {
     x->runs = x->limit != 0 ? mem_calloc(x->limit, sizeof *x->runs) : NULL;
-    return job_store_send(s, lane,
-                          job_store_request_new(scope, work, x, free_page_read, report_page, x));
+    job_store_send(s, lane, job_store_request_new(scope, work, x, free_page_read, report_page, x));
 }
 
 static int list_outboxes(struct job_db *db, void *op)
@@ -191,13 +188,12 @@ static int list_outboxes(struct job_db *db, void *op)
     return job_db_outboxes(db, x->level, x->ended_us, &x->id, x->limit, x->runs, &x->len, &x->more);
 }
 
-int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
-                       int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg)
+void job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
+                        int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg)
 {
-    return read_page(s, scope, level == JOB_OUTBOX_OPEN ? STORE_WRITER : STORE_READER,
-                     list_outboxes,
-                     STORE_OP(page_read, .id = id, .ended_us = ended_us, .level = level,
-                              .limit = STORE_OUTBOXES, .fn = fn, .arg = arg));
+    read_page(s, scope, level == JOB_OUTBOX_OPEN ? STORE_WRITER : STORE_READER, list_outboxes,
+              STORE_OP(page_read, .id = id, .ended_us = ended_us, .level = level,
+                       .limit = STORE_OUTBOXES, .fn = fn, .arg = arg));
 }
 
 static int list_steps(struct job_db *db, void *op)
@@ -207,11 +203,11 @@ static int list_steps(struct job_db *db, void *op)
     return job_db_read_steps(db, &x->id, &x->runs, &x->len, &x->more);
 }
 
-int job_store_read_steps(struct job_store *s, struct scope *scope, struct ulid root,
-                         job_store_runs_fn *fn, void *arg)
+void job_store_read_steps(struct job_store *s, struct scope *scope, struct ulid root,
+                          job_store_runs_fn *fn, void *arg)
 {
-    return read_page(s, scope, STORE_READER, list_steps,
-                     STORE_OP(page_read, .id = root, .fn = fn, .arg = arg));
+    read_page(s, scope, STORE_READER, list_steps,
+              STORE_OP(page_read, .id = root, .fn = fn, .arg = arg));
 }
 
 static int list_attempts(struct job_db *db, void *op)
@@ -221,20 +217,19 @@ static int list_attempts(struct job_db *db, void *op)
     return job_db_attempts(db, &x->id, x->limit, x->runs, &x->len);
 }
 
-int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
-                       job_store_runs_fn *fn, void *arg)
+void job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
+                        job_store_runs_fn *fn, void *arg)
 {
-    return read_page(
-        s, scope, STORE_READER, list_attempts,
-        STORE_OP(page_read, .id = id, .limit = STORE_ATTEMPTS_MAX, .fn = fn, .arg = arg));
+    read_page(s, scope, STORE_READER, list_attempts,
+              STORE_OP(page_read, .id = id, .limit = STORE_ATTEMPTS_MAX, .fn = fn, .arg = arg));
 }
 
-static int read_replicas(struct job_store *s, struct scope *scope, store_work_fn *work,
-                         uint32_t owner, struct ulid after, size_t limit, job_store_runs_fn *fn,
-                         void *arg)
+static void read_replicas(struct job_store *s, struct scope *scope, store_work_fn *work,
+                          uint32_t owner, struct ulid after, size_t limit, job_store_runs_fn *fn,
+                          void *arg)
 {
     REQUIRE(limit >= 1 && limit <= JOB_STORE_LIST_MAX);
-    return read_page(
+    read_page(
         s, scope, STORE_READER, work,
         STORE_OP(page_read, .id = after, .owner = owner, .limit = limit, .fn = fn, .arg = arg));
 }
@@ -247,10 +242,10 @@ static int list_replicas(struct job_db *db, void *op)
                            &x->more);
 }
 
-int job_store_replicas(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
-                       size_t limit, job_store_runs_fn *fn, void *arg)
+void job_store_replicas(struct job_store *s, struct scope *scope, uint32_t owner, struct ulid after,
+                        size_t limit, job_store_runs_fn *fn, void *arg)
 {
-    return read_replicas(s, scope, list_replicas, owner, after, limit, fn, arg);
+    read_replicas(s, scope, list_replicas, owner, after, limit, fn, arg);
 }
 
 static int list_all_replicas(struct job_db *db, void *op)
@@ -261,10 +256,10 @@ static int list_all_replicas(struct job_db *db, void *op)
                            &x->more);
 }
 
-int job_store_all_replicas(struct job_store *s, struct scope *scope, uint32_t after_owner,
-                           struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg)
+void job_store_all_replicas(struct job_store *s, struct scope *scope, uint32_t after_owner,
+                            struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg)
 {
-    return read_replicas(s, scope, list_all_replicas, after_owner, after, limit, fn, arg);
+    read_replicas(s, scope, list_all_replicas, after_owner, after, limit, fn, arg);
 }
 
 static int list_open_replicas(struct job_db *db, void *op)
@@ -274,10 +269,10 @@ static int list_open_replicas(struct job_db *db, void *op)
     return job_db_open_replicas(db, x->owner, &x->id, x->limit, x->runs, &x->len, &x->more);
 }
 
-int job_store_open_replicas(struct job_store *s, struct scope *scope, uint32_t owner,
-                            struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg)
+void job_store_open_replicas(struct job_store *s, struct scope *scope, uint32_t owner,
+                             struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg)
 {
-    return read_replicas(s, scope, list_open_replicas, owner, after, limit, fn, arg);
+    read_replicas(s, scope, list_open_replicas, owner, after, limit, fn, arg);
 }
 
 static int list_owed(struct job_db *db, void *op)
@@ -288,10 +283,10 @@ static int list_owed(struct job_db *db, void *op)
                            &x->more);
 }
 
-int job_store_list_owed(struct job_store *s, struct scope *scope, uint32_t node, struct ulid after,
-                        job_store_runs_fn *fn, void *arg)
+void job_store_list_owed(struct job_store *s, struct scope *scope, uint32_t node, struct ulid after,
+                         job_store_runs_fn *fn, void *arg)
 {
-    return read_replicas(s, scope, list_owed, node, after, JOB_OWED_MAX, fn, arg);
+    read_replicas(s, scope, list_owed, node, after, JOB_OWED_MAX, fn, arg);
 }
 
 /* --- unfinished runs, in chunks --- */
@@ -317,13 +312,13 @@ static int load_chunk(struct job_db *db, void *op)
 
 static void report_chunk(void *op, int status);
 
-static int load_after(const struct loading *like, struct ulid after)
+static void load_after(const struct loading *like, struct ulid after)
 {
     struct loading *x = mem_zalloc(sizeof *x + STORE_CHUNK * sizeof x->runs[0]);
 
     *x = *like;
     x->after = after;
-    return job_store_read(x->store, x->scope, load_chunk, x, job_store_free_op, report_chunk, x);
+    job_store_read(x->store, x->scope, load_chunk, x, job_store_free_op, report_chunk, x);
 }
 
 static void report_chunk(void *op, int status)
@@ -340,14 +335,14 @@ static void report_chunk(void *op, int status)
     }
 }
 
-int job_store_load_unfinished(struct job_store *s, struct scope *scope, job_store_runs_fn *each,
-                              job_store_done_fn *done, void *arg)
+void job_store_load_unfinished(struct job_store *s, struct scope *scope, job_store_runs_fn *each,
+                               job_store_done_fn *done, void *arg)
 {
     const struct loading first = {
         .store = s, .scope = scope, .each = each, .done = done, .arg = arg
     };
 
-    return load_after(&first, first.after);
+    load_after(&first, first.after);
 }
 
 /* --- the runs of a batch --- */
@@ -375,13 +370,13 @@ static void report_batched(void *op, int status)
     x->fn(x->arg, status, x->runs, status == 0 ? x->len : 0);
 }
 
-int job_store_batched(struct job_store *s, struct scope *scope, struct ulid batch, uint32_t len,
-                      job_store_batched_fn *fn, void *arg)
+void job_store_batched(struct job_store *s, struct scope *scope, struct ulid batch, uint32_t len,
+                       job_store_batched_fn *fn, void *arg)
 {
     struct batch_read *x = mem_zalloc(sizeof *x + len * sizeof x->runs[0]);
 
     *x = (struct batch_read){ .fn = fn, .arg = arg, .batch = batch, .limit = len };
-    return job_store_read(s, scope, list_batched, x, job_store_free_op, report_batched, x);
+    job_store_read(s, scope, list_batched, x, job_store_free_op, report_batched, x);
 }
 
 /* --- recent starts --- */
@@ -417,12 +412,12 @@ static void free_starts_read(void *op)
     mem_free(x);
 }
 
-int job_store_starts(struct job_store *s, struct scope *scope, struct str jobs, int64_t since_us,
-                     job_store_starts_fn *fn, void *arg)
+void job_store_starts(struct job_store *s, struct scope *scope, struct str jobs, int64_t since_us,
+                      job_store_starts_fn *fn, void *arg)
 {
     struct starts_read *x = STORE_OP(starts_read, .fn = fn, .arg = arg, .since_us = since_us,
                                      .jobs = BUF_INIT(jobs.n + 1));
 
     (void)buf_addstr(&x->jobs, jobs);
-    return job_store_read(s, scope, list_starts, x, free_starts_read, report_starts, x);
+    job_store_read(s, scope, list_starts, x, free_starts_read, report_starts, x);
 }

@@ -37,8 +37,8 @@ static void report_replicated(void *op, int status)
     x->fn(x->arg, status);
 }
 
-int job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
-                        job_store_done_fn *fn, void *arg)
+void job_store_replicate(struct job_store *s, struct scope *scope, struct job_replica *v, size_t n,
+                         job_store_done_fn *fn, void *arg)
 {
     struct replicating *x = STORE_OP(replicating, s, fn, arg, v, n);
     struct store_request *q =
@@ -48,7 +48,7 @@ int job_store_replicate(struct job_store *s, struct scope *scope, struct job_rep
     for (size_t i = 0; i < n; i++) {
         job_store_lazy_first(s, &v[i].run.id);
     }
-    return job_store_send(s, STORE_WRITER, q);
+    job_store_send(s, STORE_WRITER, q);
 }
 
 static int list_hashes(struct job_db *db, void *page)
@@ -56,10 +56,11 @@ static int list_hashes(struct job_db *db, void *page)
     return job_db_list_replica_hashes(db, page);
 }
 
-int job_store_list_replica_hashes(struct job_store *s, struct scope *scope,
-                                  struct job_replica_hashes *page, job_store_done_fn *fn, void *arg)
+void job_store_list_replica_hashes(struct job_store *s, struct scope *scope,
+                                   struct job_replica_hashes *page, job_store_done_fn *fn,
+                                   void *arg)
 {
-    return job_store_read(s, scope, list_hashes, page, NULL, fn, arg);
+    job_store_read(s, scope, list_hashes, page, NULL, fn, arg);
 }
 
 static int check_replicas(struct job_db *db, void *check)
@@ -68,13 +69,13 @@ static int check_replicas(struct job_db *db, void *check)
 }
 
 /* The writer does this reading, so that an adoption that waits for the disk is not overlooked. */
-int job_store_check_replicas(struct job_store *s, struct scope *scope,
-                             struct job_replica_check *check, job_store_done_fn *fn, void *arg)
+void job_store_check_replicas(struct job_store *s, struct scope *scope,
+                              struct job_replica_check *check, job_store_done_fn *fn, void *arg)
 {
     for (size_t i = 0; i < check->len; i++) {
         job_store_lazy_first(s, &check->hashes[i].id);
     }
-    return job_store_write(s, scope, check_replicas, check, NULL, fn, arg);
+    job_store_write(s, scope, check_replicas, check, NULL, fn, arg);
 }
 
 /* --- which nodes keep an ended run --- */
@@ -84,10 +85,10 @@ static int list_placements(struct job_db *db, void *page)
     return job_db_placements(db, page);
 }
 
-int job_store_placements(struct job_store *s, struct scope *scope, struct job_placements *page,
-                         job_store_done_fn *fn, void *arg)
+void job_store_placements(struct job_store *s, struct scope *scope, struct job_placements *page,
+                          job_store_done_fn *fn, void *arg)
 {
-    return job_store_read(s, scope, list_placements, page, NULL, fn, arg);
+    job_store_read(s, scope, list_placements, page, NULL, fn, arg);
 }
 
 struct run_list {
@@ -106,11 +107,11 @@ static int set_replica_nodes(struct job_db *db, void *op)
     return r;
 }
 
-int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
-                                size_t len, job_store_done_fn *fn, void *arg)
+void job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
+                                 size_t len, job_store_done_fn *fn, void *arg)
 {
-    return job_store_write(s, scope, set_replica_nodes, STORE_OP(run_list, runs, len),
-                           job_store_free_op, fn, arg);
+    job_store_write(s, scope, set_replica_nodes, STORE_OP(run_list, runs, len), job_store_free_op,
+                    fn, arg);
 }
 
 struct run_at_node {
@@ -125,11 +126,11 @@ static int note_files_sent(struct job_db *db, void *op)
     return job_db_note_files_sent(db, &x->id, x->node);
 }
 
-int job_store_note_files_sent(struct job_store *s, struct scope *scope, struct ulid id,
-                              uint32_t node, job_store_done_fn *fn, void *arg)
+void job_store_note_files_sent(struct job_store *s, struct scope *scope, struct ulid id,
+                               uint32_t node, job_store_done_fn *fn, void *arg)
 {
-    return job_store_write(s, scope, note_files_sent, STORE_OP(run_at_node, id, node),
-                           job_store_free_op, fn, arg);
+    job_store_write(s, scope, note_files_sent, STORE_OP(run_at_node, id, node), job_store_free_op,
+                    fn, arg);
 }
 
 struct disk_list {
@@ -148,11 +149,11 @@ static int note_disks(struct job_db *db, void *op)
     return r;
 }
 
-int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
-                         size_t len, job_store_done_fn *fn, void *arg)
+void job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
+                          size_t len, job_store_done_fn *fn, void *arg)
 {
-    return job_store_write(s, scope, note_disks, STORE_OP(disk_list, disks, len), job_store_free_op,
-                           fn, arg);
+    job_store_write(s, scope, note_disks, STORE_OP(disk_list, disks, len), job_store_free_op, fn,
+                    arg);
 }
 
 static int forget_replica_node(struct job_db *db, void *node)
@@ -160,11 +161,11 @@ static int forget_replica_node(struct job_db *db, void *node)
     return job_db_forget_replica_node(db, *(const uint32_t *)node);
 }
 
-int job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
-                                  job_store_done_fn *fn, void *arg)
+void job_store_forget_replica_node(struct job_store *s, struct scope *scope, uint32_t node,
+                                   job_store_done_fn *fn, void *arg)
 {
-    return job_store_write(s, scope, forget_replica_node, mem_dup(&node, sizeof node),
-                           job_store_free_op, fn, arg);
+    job_store_write(s, scope, forget_replica_node, mem_dup(&node, sizeof node), job_store_free_op,
+                    fn, arg);
 }
 
 /* --- owed records --- */
@@ -178,8 +179,8 @@ static int owe_record(struct job_db *db, void *op)
 
 void job_store_owe_record(struct job_store *s, struct ulid id, uint32_t node)
 {
-    (void)job_store_write(s, NULL, owe_record, STORE_OP(run_at_node, id, node), job_store_free_op,
-                          NULL, NULL);
+    job_store_write(s, NULL, owe_record, STORE_OP(run_at_node, id, node), job_store_free_op, NULL,
+                    NULL);
 }
 
 static int clear_owed(struct job_db *db, void *page)
@@ -187,10 +188,10 @@ static int clear_owed(struct job_db *db, void *page)
     return job_db_clear_owed(db, page);
 }
 
-int job_store_clear_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
-                         job_store_done_fn *fn, void *arg)
+void job_store_clear_owed(struct job_store *s, struct scope *scope, struct job_owed *page,
+                          job_store_done_fn *fn, void *arg)
 {
-    return job_store_write(s, scope, clear_owed, page, NULL, fn, arg);
+    job_store_write(s, scope, clear_owed, page, NULL, fn, arg);
 }
 
 /* --- evictions --- */
@@ -200,10 +201,10 @@ static int list_evictions(struct job_db *db, void *page)
     return job_db_list_evictions(db, page);
 }
 
-int job_store_list_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
-                             job_store_done_fn *fn, void *arg)
+void job_store_list_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
+                              job_store_done_fn *fn, void *arg)
 {
-    return job_store_read(s, scope, list_evictions, page, NULL, fn, arg);
+    job_store_read(s, scope, list_evictions, page, NULL, fn, arg);
 }
 
 static int count_evictions(struct job_db *db, void *page)
@@ -211,10 +212,10 @@ static int count_evictions(struct job_db *db, void *page)
     return job_db_count_evicted_replicas(db, page);
 }
 
-int job_store_count_evicted_replicas(struct job_store *s, struct scope *scope,
-                                     struct job_evictions *page, job_store_done_fn *fn, void *arg)
+void job_store_count_evicted_replicas(struct job_store *s, struct scope *scope,
+                                      struct job_evictions *page, job_store_done_fn *fn, void *arg)
 {
-    return job_store_read(s, scope, count_evictions, page, NULL, fn, arg);
+    job_store_read(s, scope, count_evictions, page, NULL, fn, arg);
 }
 
 static int forget_evictions(struct job_db *db, void *page)
@@ -222,8 +223,8 @@ static int forget_evictions(struct job_db *db, void *page)
     return job_db_forget_evictions(db, page);
 }
 
-int job_store_forget_evictions(struct job_store *s, struct scope *scope, struct job_evictions *page,
-                               job_store_done_fn *fn, void *arg)
+void job_store_forget_evictions(struct job_store *s, struct scope *scope,
+                                struct job_evictions *page, job_store_done_fn *fn, void *arg)
 {
-    return job_store_write(s, scope, forget_evictions, page, NULL, fn, arg);
+    job_store_write(s, scope, forget_evictions, page, NULL, fn, arg);
 }

@@ -212,9 +212,9 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
     for (size_t i = 0; i < len && job_add(n, jobs[i]); i++) {
         (void)str_copy(filter.job, sizeof filter.job, str_of(jobs[i]->name));
         filter.states = BIT(RUN_SUCCEEDED);
-        base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_found, n));
+        job_store_find(n->store, &n->scope, &filter, NULL, on_found, n);
         filter.states = RUN_STATES_FAILED;
-        base_asked(job_store_find(n->store, &n->scope, &filter, NULL, on_found, n));
+        job_store_find(n->store, &n->scope, &filter, NULL, on_found, n);
         all->searches += 2;
     }
     (void)str_copy(all->after, sizeof all->after, str_of(more ? filter.job : ""));
@@ -222,8 +222,8 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
 
 static void page_read(struct node *n)
 {
-    base_asked(job_store_list_jobs(n->store, &n->scope, str_of(n->successes->after), JOBS_PER_PAGE,
-                                   on_page, n));
+    job_store_list_jobs(n->store, &n->scope, str_of(n->successes->after), JOBS_PER_PAGE, on_page,
+                        n);
 }
 
 /* ---- the hooks of this node_part ---- */

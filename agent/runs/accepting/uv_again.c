@@ -45,15 +45,13 @@ static void set_error_response(struct again *x, enum answer_code code, const cha
  * deleted. */
 static int reuse_original_payload(struct node *n, struct ulid from, struct body *row, char name[64])
 {
-    char old[ULID_TEXT_CAP];
-    char new[ULID_TEXT_CAP];
     const int rc = bodies_open_payload(&n->dirs, from, row);
 
     if (rc != 0 || body_bytes(row, NULL)) {
         return rc;
     }
-    (void)snprintf(name, 64, "again-%s", base_id_text(runs_new_id(n, sys_wall_us()), new));
-    return linkat(n->dirs.spool, base_id_text(from, old), n->dirs.spool, name, 0) == 0 ? 0 : -errno;
+    (void)snprintf(name, 64, "again-%s", ULID_TEXT(runs_new_id(n, sys_wall_us())));
+    return linkat(n->dirs.spool, ULID_TEXT(from), n->dirs.spool, name, 0) == 0 ? 0 : -errno;
 }
 
 /* Turns the document into that of a debug run. A shell exposes everything that the document gives
@@ -222,5 +220,5 @@ void runs_repeat_run(struct node *n, struct ulid id, const struct runs_again_arg
     if (args->term.n != 0) {
         x->term = (struct str){ memcpy(x + 1, args->term.p, args->term.n), args->term.n };
     }
-    base_asked(job_store_get_run(n->store, scope_of(q), id, on_run_read, x));
+    job_store_get_run(n->store, scope_of(q), id, on_run_read, x);
 }

@@ -438,8 +438,7 @@ static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled cou
     } else if (job_core_run(get_run_queue(r->node), r->id, &r->run) && !run_is_ended(&r->run)) {
         runs_process_job_event(r->node, &ev);
     } else {
-        base_asked(
-            job_store_get_known(r->node->store, scope_of(r), r->id, on_orphan_record_read, r));
+        job_store_get_known(r->node->store, scope_of(r), r->id, on_orphan_record_read, r);
     }
 }
 
@@ -449,7 +448,6 @@ static void on_replica_read_for_cancel(void *arg, int status, const struct run *
 {
     struct request *r = arg;
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = r->id, .token = r->token };
-    char id[ULID_TEXT_CAP];
 
     if (status == 0 && (own || run_is_ended(run))) {
         runs_process_job_event(r->node, &ev);
@@ -463,7 +461,7 @@ static void on_replica_read_for_cancel(void *arg, int status, const struct run *
         }
         refuse_cancel_of_moved_run(r);
     } else {
-        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", base_id_text(r->id, id));
+        request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", ULID_TEXT(r->id));
     }
 }
 
@@ -493,8 +491,7 @@ static void on_run_read_for_cancel(void *arg, int status, const struct run *run,
         is_cancel_in_vain(r->node, is_live ? &r->run : NULL)) {
         request_fail_with_store_error(r, -ENETUNREACH);
     } else if (status == -ENOENT) {
-        base_asked(
-            job_store_get_known(r->node->store, scope_of(r), r->id, on_replica_read_for_cancel, r));
+        job_store_get_known(r->node->store, scope_of(r), r->id, on_replica_read_for_cancel, r);
     } else {
         runs_process_job_event(r->node, &ev);
     }
@@ -506,7 +503,7 @@ void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 
     r->id = id;
     r->confirm = fn != NULL;
-    base_asked(job_store_get_record(n->store, scope_of(r), id, on_run_read_for_cancel, r));
+    job_store_get_record(n->store, scope_of(r), id, on_run_read_for_cancel, r);
 }
 
 /* ---- start and end ---- */

@@ -705,7 +705,7 @@ static void load_job(struct request *r, const struct runs_submit_args *s)
     }
     /* If this fails for lack of memory, the next submit starts its own read. */
     (void)map_add(&r->node->runs->requests.job_asks, h->submit->job, h);
-    base_asked(job_store_get_job(r->node->store, scope_of(r), s->job, 0, on_job_read, h));
+    job_store_get_job(r->node->store, scope_of(r), s->job, 0, on_job_read, h);
 }
 
 /* A run keeps the revision with which it was accepted, and a node that has been away may lack the
@@ -928,13 +928,14 @@ void runs_store_and_replicate_new_run(struct node *n, const struct job_effect *f
     *a = (struct accepting){ .node = n, .token = r->token, .seq = fx->seq, .id = fx->run->id };
     if (r->inline_payload != NULL && r->inline_payload_len != 0) {
         const struct job_body_key key = { a->id, JOB_BODY_PAYLOAD, 0 };
-        base_asked(job_store_stage_body(
-            n->store, key, (struct str){ r->inline_payload, r->inline_payload_len }, false));
+        INSIST(job_store_stage_body(n->store, key,
+                                    (struct str){ r->inline_payload, r->inline_payload_len },
+                                    false) == 0);
         r->inline_payload = mem_free(r->inline_payload);
     }
     r->is_sent = fx->run->replica_nodes_len != 0;
     runs_replicate_new_run(n, fx->run, fx->seq, &r->linked, r->key[0] != '\0');
-    base_asked(job_store_accept_run(n->store, scope_of(a), fx->run,
-                                    (r->batch_doc != NULL ? r->batch_doc : r->doc)->job,
-                                    str_of(r->key), on_run_accepted, a));
+    job_store_accept_run(n->store, scope_of(a), fx->run,
+                         (r->batch_doc != NULL ? r->batch_doc : r->doc)->job, str_of(r->key),
+                         on_run_accepted, a);
 }

@@ -219,7 +219,6 @@ static void on_follow_up_job_submitted(struct runs_firing *firing, const struct 
 static void submit_follow_up_job(struct runs_firing *firing)
 {
     const struct runs_batch *b = ((struct then_firing *)firing)->batch;
-    char id[ULID_TEXT_CAP];
     char key[JOB_STORE_KEY_MAX + 1];
 
     if (b->cancelled) {
@@ -227,7 +226,7 @@ static void submit_follow_up_job(struct runs_firing *firing)
         return;
     }
     /* One key for all attempts: a cancel can end the batch after this submit. */
-    (void)snprintf(key, sizeof key, "then:%s:1", base_id_text(b->run.id, id));
+    (void)snprintf(key, sizeof key, "then:%s:1", ULID_TEXT(b->run.id));
     struct runs_submit_args s = {
         .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
         .scheduled_us = b->run.scheduled_us,
@@ -626,8 +625,8 @@ static void check_run_states(struct runs_batch *b)
         b->checking = is_run_lost(b, i) || (b->swept && run_needs_cancel(b, i));
     }
     if (b->checking) {
-        base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
-                                     on_run_states_read, b));
+        job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
+                          on_run_states_read, b);
     }
 }
 
@@ -751,8 +750,8 @@ static void on_rules_read(void *arg)
     }
     b->rules = b->reading->rules;
     end_reading_batch_file(b);
-    base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
-                                 on_batch_runs_read, b));
+    job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len, on_batch_runs_read,
+                      b);
 }
 
 static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec)
@@ -804,7 +803,7 @@ static void start_or_continue_batch(void *arg)
         submit_next_runs(b);
     } else if (!b->asked) {
         b->asked = true;
-        base_asked(job_store_get_run(b->node->store, scope_of(b), b->run.id, on_document_read, b));
+        job_store_get_run(b->node->store, scope_of(b), b->run.id, on_document_read, b);
     }
 }
 

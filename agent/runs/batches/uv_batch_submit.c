@@ -407,6 +407,6 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
     } else if (runs_check_admission(n, s->payload_bytes, &e) != ANSWER_OK) {
         runs_refuse_request(n, &e, on_batch_submitted, b);
     } else {
-        base_asked(job_store_get_job(n->store, scope_of(q), s->job, 0, on_job_read, b));
+        job_store_get_job(n->store, scope_of(q), s->job, 0, on_job_read, b);
     }
 }

@@ -232,8 +232,8 @@ static void read_replicas(void *arg)
     struct cancelling *x = arg;
 
     if (!renew_member_holds(x, read_replicas)) {
-        base_asked(job_store_all_replicas(x->query->node->store, scope_of(x), x->replica_owner,
-                                          x->replica, REPLICAS_PAGE, on_replicas_read, x));
+        job_store_all_replicas(x->query->node->store, scope_of(x), x->replica_owner, x->replica,
+                               REPLICAS_PAGE, on_replicas_read, x);
     }
 }
 

@@ -69,7 +69,7 @@ static void on_record_reread(void *arg, int status, const struct run *run, const
     } else if (request_check_queue_limits(r, run->job)) {
         now = *run;
         copy_document_fields(&now, &r->run);
-        docs_put(&n->runs->docs, str_of(base_id_text(id, key)), r->doc);
+        docs_put(&n->runs->docs, str_of(ulid_format(id, key)), r->doc);
         enqueue_retry(r, &now, run);
         if (!job_core_run(get_run_queue(n), id, &now)) { /* the queue has refused it */
             docs_drop(&n->runs->docs, str_of(key));
@@ -79,7 +79,7 @@ static void on_record_reread(void *arg, int status, const struct run *run, const
 
 void runs_resume_retry_after_node_check(struct request *r)
 {
-    base_asked(job_store_get_record(r->node->store, scope_of(r), r->id, on_record_reread, r));
+    job_store_get_record(r->node->store, scope_of(r), r->id, on_record_reread, r);
 }
 
 static void on_document_revised(void *arg, const struct answer_error *error, struct job *job)
@@ -195,7 +195,7 @@ static void on_run_read(void *arg, int status, const struct run *run, const stru
     struct answer_error refusal;
 
     if (status == -ENOENT) {
-        base_asked(job_store_get_replica(r->node->store, scope_of(r), r->id, on_replica_read, r));
+        job_store_get_replica(r->node->store, scope_of(r), r->id, on_replica_read, r);
     } else if (status != 0) {
         request_fail_with_store_error(r, status);
     } else if (spec == NULL) {
@@ -235,7 +235,7 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
             "the store no longer has %u of the batch's runs that succeeded (store.retention), and a retry would execute them again: retry the failed runs by their own ids, or submit the batch again",
             gone);
     } else {
-        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run_read, r));
+        job_store_get_run(r->node->store, scope_of(r), r->id, on_run_read, r);
     }
 }
 
@@ -249,8 +249,7 @@ static void on_run_or_batch_read(void *arg, int status, const struct run *run,
         return;
     }
     r->run = *run;
-    base_asked(job_store_batched(r->node->store, scope_of(r), r->id, run->batch_len,
-                                 on_batch_runs_read, r));
+    job_store_batched(r->node->store, scope_of(r), r->id, run->batch_len, on_batch_runs_read, r);
 }
 
 static void begin_retry(struct request *r)
@@ -260,7 +259,7 @@ static void begin_retry(struct request *r)
     if (runs_check_admission(r->node, 0, &error) != ANSWER_OK) {
         request_refuse(r, &error);
     } else {
-        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run_or_batch_read, r));
+        job_store_get_run(r->node->store, scope_of(r), r->id, on_run_or_batch_read, r);
     }
 }
 
@@ -274,13 +273,12 @@ struct record_check {
 static void on_winning_record_found(void *arg, const char *name, const struct run *run)
 {
     const struct record_check *x = arg;
-    char id[ULID_TEXT_CAP];
 
     if (!job_replica_is_same_end(&x->own, run)) {
         request_fail(
             x->request, ANSWER_CONFLICT, 0, NULL,
             "another node has taken over run %s, and may have retried it: look at the run again",
-            base_id_text(x->request->id, id));
+            ULID_TEXT(x->request->id));
     } else {
         begin_retry(x->request);
     }
@@ -310,7 +308,7 @@ void runs_retry(struct node *n, const struct caller *caller, struct ulid id, boo
     r->current = current;
     r->before_response = reopen_batch;
     if (cluster_has_other_full_member(n)) {
-        base_asked(job_store_get_record(n->store, scope_of(r), id, ask_for_later_record, r));
+        job_store_get_record(n->store, scope_of(r), id, ask_for_later_record, r);
     } else {
         begin_retry(r);
     }
@@ -377,8 +375,8 @@ static void read_batch(void *arg)
 {
     struct reopening *x = arg;
 
-    base_asked(job_store_get_record(x->request->node->store, scope_of(x),
-                                    run_batch(&x->request->run), on_batch_read, x));
+    job_store_get_record(x->request->node->store, scope_of(x), run_batch(&x->request->run),
+                         on_batch_read, x);
 }
 
 /* Reopens the batch of a run that was just retried, if that batch has failed. Then responds. */

@@ -160,8 +160,8 @@ static void on_old_revision_read(void *arg, int status, const struct job *job, b
         return;
     }
     x->old = status == 0 && is_revision_of_run(x, job) ? job_dup(job) : NULL;
-    base_asked(job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision,
-                                 on_new_revision_read, x));
+    job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision,
+                      on_new_revision_read, x);
 }
 
 void runs_revise_document(struct node *n, struct scope *scope, const struct runs_revise_args *a,
@@ -180,8 +180,8 @@ void runs_revise_document(struct node *n, struct scope *scope, const struct runs
     if (x->run.job[0] == '\0') {
         scope_defer_post(scope_of(x), &x->later, finish_with_unchanged_document, x);
     } else {
-        base_asked(job_store_get_job(n->store, scope_of(x), str_of(x->run.job), x->run.revision,
-                                     on_old_revision_read, x));
+        job_store_get_job(n->store, scope_of(x), str_of(x->run.job), x->run.revision,
+                          on_old_revision_read, x);
     }
 }
 

@@ -151,7 +151,7 @@ static void store_claim(struct node *n, struct scope *scope, const char *key,
         runs_on_claim_stored(n, str_of(key));
         roster_note_store_change(n);
     }
-    base_asked(job_store_claim(n->store, scope, str_of(key), c, fn, arg));
+    job_store_claim(n->store, scope, str_of(key), c, fn, arg);
 }
 
 static void send_claim_to_peer(struct node *n, struct scope *scope, uint32_t to, const char *key,

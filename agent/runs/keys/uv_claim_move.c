@@ -170,10 +170,11 @@ void runs_store_moved_claims(struct node *n, struct query *q, const struct json 
         n->runs->claims->is_due |=
             len >= RUNS_QUORUM && count_live_arbiters(n, arbiters, len) < RUNS_QUORUM;
         CODE_PROBE_IF(claim_tombstone_moved, k.tombstone[0] != '\0');
-        base_asked(k.tombstone[0] != '\0'
-                       ? job_store_put_expired(n->store, scope_of(q), &k, on_moved_item_stored, q)
-                       : job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim,
-                                         on_claims_stored, q));
+        if (k.tombstone[0] != '\0') {
+            job_store_put_expired(n->store, scope_of(q), &k, on_moved_item_stored, q);
+        } else {
+            job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_claims_stored, q);
+        }
     }
 }
 
@@ -338,8 +339,8 @@ static void on_claim_page_read(void *arg, int status, const struct job_store_key
 
 static void read_claim_page(struct runs_claims_walk *w, struct str after)
 {
-    base_asked(job_store_keys(w->node->store, scope_of(w), w->which, after, sys_wall_us(),
-                              on_claim_page_read, w));
+    job_store_keys(w->node->store, scope_of(w), w->which, after, sys_wall_us(), on_claim_page_read,
+                   w);
 }
 
 static void on_earlier_writes_done(void *arg, int status, const struct job_claim *claim)
@@ -357,7 +358,7 @@ static void begin_claim_walk(struct node *n)
     w->node = n;
     n->runs->claims->walk = w;
     runs_begin_claim_selection(n);
-    base_asked(job_store_claim(n->store, scope_of(w), STR("-"), &look, on_earlier_writes_done, w));
+    job_store_claim(n->store, scope_of(w), STR("-"), &look, on_earlier_writes_done, w);
 }
 
 /* ---- hooks that uv_runs.c calls ---- */

@@ -116,11 +116,8 @@ static bool parse_edge(struct str text, struct edge *ret)
 
 static struct str format_row_key(const struct edge *e, char dst[ROW_KEY_CAP])
 {
-    char parent[ULID_TEXT_CAP];
-    char child[ULID_TEXT_CAP];
-
-    (void)snprintf(dst, ROW_KEY_CAP, ROW_PREFIX "%s %s", base_id_text(e->parent.id, parent),
-                   base_id_text(e->child.id, child));
+    (void)snprintf(dst, ROW_KEY_CAP, ROW_PREFIX "%s %s", ULID_TEXT(e->parent.id),
+                   ULID_TEXT(e->child.id));
     return str_of(dst);
 }
 
@@ -443,7 +440,6 @@ void runs_report_deadlocks(struct node *n, const struct problem_sink *sink)
     for (size_t i = 0; i < d->len; i++) {
         const struct edge *e = &d->edges[i];
         char limit[RUN_JOB_CAP + 32];
-        char id[ULID_TEXT_CAP];
         struct quota most;
         if (e->filled == RUN_WAITS_NOTHING || !is_first_to_report_job(d, e)) {
             continue;
@@ -456,7 +452,7 @@ void runs_report_deadlocks(struct node *n, const struct problem_sink *sink)
                            e->filled == RUN_WAITS_KEY_CONCURRENCY ? "_per_key" : "");
         }
         const struct problem p = { PROBLEM_PARENTS_FILL_LIMIT, .subject = str_of(e->child.job),
-                                   .id = str_of(base_id_text(e->child.id, id)) };
+                                   .id = str_of(ULID_TEXT(e->child.id)) };
         problem_report(sink, p,
                        "a run of %s cannot start, because its limit is " RUNS_HELD_BY_PARENTS
                        ": raise %s, or cancel one of them",

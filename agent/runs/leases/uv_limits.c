@@ -158,9 +158,8 @@ static void read_next_start_times(void *arg)
     }
     all->reading = true;
     INSIST(buf_error(&names) == 0);
-    base_asked(job_store_starts(n->store, &n->scope, buf_str(&names),
-                                sys_wall_us() - (int64_t)period_ms * 1000, on_start_times_read,
-                                all));
+    job_store_starts(n->store, &n->scope, buf_str(&names),
+                     sys_wall_us() - (int64_t)period_ms * 1000, on_start_times_read, all);
 }
 
 static void schedule_start_time_read(struct runs_limits *all, struct limited *x)

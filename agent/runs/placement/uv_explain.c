@@ -181,13 +181,12 @@ static void explain_queued_run(struct node *n, const struct run *run, const stru
 
 static void explain_batch(const struct run *batch, struct buf *out)
 {
-    char id[ULID_TEXT_CAP];
     char why[RUN_DETAIL_CAP];
 
     (void)snprintf(
         why, sizeof why,
         "is a batch, whose runs are placed one by one: 'agent runs --batch %s' lists them",
-        base_id_text(batch->id, id));
+        ULID_TEXT(batch->id));
     write_no_decision_response(out, "none", why);
 }
 
@@ -235,9 +234,11 @@ void runs_explain_placement(struct node *n, struct ulid id, uint32_t attempt, an
 
     q->id = id;
     q->attempt = attempt;
-    base_asked(is_run_queued_locally(n, id, &now)
-                   ? job_store_get_run(n->store, scope_of(q), id, on_run_to_explain_read, q)
-                   : job_store_get_record(n->store, scope_of(q), id, on_run_to_explain_read, q));
+    if (is_run_queued_locally(n, id, &now)) {
+        job_store_get_run(n->store, scope_of(q), id, on_run_to_explain_read, q);
+    } else {
+        job_store_get_record(n->store, scope_of(q), id, on_run_to_explain_read, q);
+    }
 }
 
 /* ---- placement of a job ---- */
@@ -304,7 +305,7 @@ void runs_explain_job_placement(struct node *n, struct str name, answer_text_fn 
 {
     struct query *q = query_new(n, fn, arg);
 
-    base_asked(job_store_get_job(n->store, scope_of(q), name, 0, on_job_read, q));
+    job_store_get_job(n->store, scope_of(q), name, 0, on_job_read, q);
 }
 
 bool runs_can_place_job(struct node *n, const struct job *job, char *why)

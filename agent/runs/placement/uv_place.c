@@ -382,7 +382,6 @@ static void on_document_read(void *arg, int status, const struct run *run, const
                              struct str payload)
 {
     struct runs_placing *p = arg;
-    char id[ULID_TEXT_CAP];
 
     end_document_read(p);
     if (status == 0 && (spec != NULL || p->doc != NULL)) {
@@ -399,7 +398,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
         /* A newer release may have written the document. */
         if (base_may_warn(p->node)) {
             log_warn("run %s cannot be placed yet, because its job document cannot be read: %s",
-                     base_id_text(p->run.id, id), err_name(status));
+                     ULID_TEXT(p->run.id), err_name(status));
         }
         abandon_placement(p, JOB_EV_NO_ROOM, "");
     }
@@ -434,7 +433,7 @@ void runs_place_run(struct node *n, const struct run *run)
     }
     p->is_reading = true;
     n->runs->placings_reading++;
-    base_asked(job_store_get_whole(n->store, scope_of(p), run->id, on_document_read, p));
+    job_store_get_whole(n->store, scope_of(p), run->id, on_document_read, p);
 }
 
 void runs_add_placement_demand(const struct node *n, struct job_demand *d)

@@ -178,7 +178,6 @@ static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t sil
 {
     struct run run;
     char detail[ERR_TEXT_MAX];
-    char id[ULID_TEXT_CAP];
     const struct job_result lost = {
         .reason = RUN_REASON_NODE_LOST,
         .exit_code = -1,
@@ -191,7 +190,7 @@ static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t sil
         runs_add_replaced_attempt(r->node, &run, r->peer, silent_ms);
     }
     (void)snprintf(detail, sizeof(detail), "%s: %s", r->peer, why);
-    log_warn("run %s, attempt %u: %s", base_id_text(r->id, id), r->attempt, detail);
+    log_warn("run %s, attempt %u: %s", ULID_TEXT(r->id), r->attempt, detail);
     finish_remote_attempt(r, &lost);
 }
 
@@ -350,7 +349,7 @@ static void answer_untracked_attempt_report(struct query *q, struct str from, co
         runs_lease_prepare_attempt_restart(q->node, &now);
     }
     *x = (struct unmatched_report){ q, run->epoch, run->attempt, cluster_hash_node_name(from) };
-    base_asked(job_store_get_known(q->node->store, scope_of(q), run->id, on_untracked_run_read, x));
+    job_store_get_known(q->node->store, scope_of(q), run->id, on_untracked_run_read, x);
 }
 
 void runs_restore_placement(struct node *n, struct str peer, const struct peer_about *about)
@@ -555,7 +554,7 @@ static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
     } else {
         /* The run is queued again. That change went to the store earlier, so write the record once
          * more: when this write is durable, the earlier one is too. */
-        base_asked(job_store_put_run(n->store, scope_of(q), &now, NULL, on_record_durable, q));
+        job_store_put_run(n->store, scope_of(q), &now, NULL, on_record_durable, q);
     }
 }
 

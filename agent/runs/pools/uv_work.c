@@ -463,7 +463,7 @@ static void read_documents(struct report *r)
         const struct job_demand_kind *kind = &r->kinds.v[r->next];
         if ((kind->runs != 0 || r->on[r->next] != NULL) &&
             (r->docs[r->next] = runs_get_cached_document(n, kind->sample)) == NULL) {
-            base_asked(job_store_get_run(n->store, scope_of(r), kind->sample, on_document_read, r));
+            job_store_get_run(n->store, scope_of(r), kind->sample, on_document_read, r);
             return;
         }
     }

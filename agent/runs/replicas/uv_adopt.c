@@ -63,7 +63,7 @@ static void on_run_adopted(void *arg, int status)
 
     if (status != 0) {
         if (status != -ESTALE && status != -ENOENT) {
-            log_error("run %s could not be taken over: %s", base_id_text(x->run.id, id),
+            log_error("run %s could not be taken over: %s", ulid_format(x->run.id, id),
                       err_name(status));
         }
         finish_failover(x);
@@ -72,7 +72,7 @@ static void on_run_adopted(void *arg, int status)
     x->adopted = true;
     if (run_is_ended(&x->run)) {
         CODE_PROBE(failover_of_ended_run);
-        log_debug("ended run %s is adopted (epoch %u)", base_id_text(x->run.id, id), x->run.epoch);
+        log_debug("ended run %s is adopted (epoch %u)", ulid_format(x->run.id, id), x->run.epoch);
         runs_announce_adoption(n, &x->run, &x->before);
         BASE_NOTIFY(n, adopted, n, &x->run);
         finish_failover(x);
@@ -82,7 +82,7 @@ static void on_run_adopted(void *arg, int status)
     ev.handed_over = x->facts.owner == OWNERSHIP_OWNER_RELEASING &&
                      x->question.about.attempt == x->before.attempt;
     log_info("this node has taken over run %s (epoch %u): its previous owner is %s",
-             base_id_text(x->run.id, id), x->run.epoch, ev.handed_over ? "leaving" : "gone");
+             ulid_format(x->run.id, id), x->run.epoch, ev.handed_over ? "leaving" : "gone");
     if (x->doc != NULL) {
         docs_put(&n->runs->docs, str_of(id), x->doc);
     }
@@ -125,7 +125,7 @@ static void link_payload_in_thread(void *p)
 
 static void adopt_run(struct successor *x)
 {
-    base_asked(job_store_adopt(x->node->store, scope_of(x), &x->run, on_run_adopted, x));
+    job_store_adopt(x->node->store, scope_of(x), &x->run, on_run_adopted, x);
 }
 
 static void on_payload_linked(void *arg)
@@ -261,7 +261,7 @@ bool runs_adopt_run(struct node *n, const struct inquiry *q, const struct owners
     struct successor *x = scope_open(&n->scope, sizeof(*x), free_failover_state);
     *x = (struct successor){ .node = n, .question = *q, .facts = *facts, .fn = fn, .arg = arg };
     list_push_back(&n->replicas->adoptions, &x->link);
-    base_asked(job_store_get_replica(n->store, scope_of(x), q->about.id, on_replica_read, x));
+    job_store_get_replica(n->store, scope_of(x), q->about.id, on_replica_read, x);
     return true;
 }
 

@@ -76,7 +76,7 @@ static void on_run_looked_up(void *arg, int status, const struct run *run, bool 
 
     if (find_early_payload(n, a->id) ==
         NULL) { /* otherwise the payload has arrived again meanwhile */
-        files_remove(n->dirs.ahead, base_id_text(a->id, id));
+        files_remove(n->dirs.ahead, ulid_format(a->id, id));
         if (status == -ENOENT) {
             files_remove(n->dirs.copies, id);
         }
@@ -96,7 +96,7 @@ void runs_expire_early_payloads(struct node *n)
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
         if (is_early_payload_expired(n, a)) {
             untrack_early_payload(a);
-            base_asked(job_store_get_known(n->store, scope_of(a), a->id, on_run_looked_up, a));
+            job_store_get_known(n->store, scope_of(a), a->id, on_run_looked_up, a);
         }
     }
 }
@@ -110,10 +110,9 @@ void runs_begin_storing_early_payload(struct node *n, struct ulid id)
 
 bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint64_t bytes)
 {
-    char name[ULID_TEXT_CAP];
     struct stat st;
 
-    (void)base_id_text(id, name);
+    const char *name = ULID_TEXT(id);
     if ((linkat(dirs->ahead, name, dirs->copies, name, 0) != 0 && errno != EEXIST &&
          errno != ENOENT) || /* EEXIST: already linked; ENOENT: it was never sent */
         fstatat(dirs->copies, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
@@ -128,9 +127,8 @@ bool runs_link_early_payload(const struct node_dirs *dirs, struct ulid id, uint6
 void runs_end_storing_early_payload(struct node *n, const struct job_replica *v, bool is_stored)
 {
     struct ahead *a = find_early_payload(n, v->run.id);
-    char name[ULID_TEXT_CAP];
 
-    (void)base_id_text(v->run.id, name);
+    const char *name = ULID_TEXT(v->run.id);
     if (is_stored && v->full && v->said != JOB_REPLICA_REFUSED) {
         (void)renameat(n->dirs.ahead, name, n->dirs.copies, name); /* mostly the same file */
     }
@@ -166,11 +164,8 @@ int runs_store_replica_file(struct node *n, struct ulid id, uint32_t attempt, st
     int rc = -EINVAL;
 
     if (str_eqs(file, "payload")) {
-        char name[ULID_TEXT_CAP];
         (void)add_or_renew_early_payload(n, id);
-        rc = renameat(n->dirs.spool, spool_name, n->dirs.ahead, base_id_text(id, name)) == 0
-                 ? 0
-                 : -errno;
+        rc = renameat(n->dirs.spool, spool_name, n->dirs.ahead, ULID_TEXT(id)) == 0 ? 0 : -errno;
     }
     for (size_t i = 0; i < OUTPUT_FILES && rc == -EINVAL; i++) {
         if (str_eqs(file, files_output_names[i])) {

@@ -180,5 +180,5 @@ void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *
         x->v[i].run.cancel_asked = 1;
         x->v[i].is_forwarded = true;
     }
-    base_asked(job_store_replicate(n->store, scope_of(x), x->v, len, on_cancels_stored, x));
+    job_store_replicate(n->store, scope_of(x), x->v, len, on_cancels_stored, x);
 }

@@ -34,8 +34,7 @@ static void on_hashes_read(void *arg, int status);
 
 static void read_hashes(struct runs_digest_search *x)
 {
-    base_asked(
-        job_store_list_replica_hashes(x->node->store, scope_of(x), &x->page, on_hashes_read, x));
+    job_store_list_replica_hashes(x->node->store, scope_of(x), &x->page, on_hashes_read, x);
 }
 
 static void end_search(struct runs_digest_search *x, int status)

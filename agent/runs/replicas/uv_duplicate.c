@@ -39,7 +39,7 @@ static void finish_duplicate_check(void *arg, enum answer_code code, const struc
         find_unstarted_fired_run(x.node, x.id, &run)) {
         CODE_PROBE(duplicate_firing_deleted);
         log_warn("run %s is deleted: run %s was started in its place while this node was away",
-                 base_id_text(x.id, ids[0]), base_id_text(other->id, ids[1]));
+                 ulid_format(x.id, ids[0]), ulid_format(other->id, ids[1]));
         runs_replication_delete_run(c, &run);
         runs_process_job_event(x.node, &fenced);
         runs_cancel_placement(x.node, x.id);
@@ -75,6 +75,6 @@ void runs_check_for_duplicate_run(struct node *n, struct ulid id, uint32_t repli
         /* This keeps the run from starting during the check: see runs_find_awaited_replica(). */
         c->refused_by = replica_node;
         n->replicas->yielding++;
-        base_asked(job_store_read_key(n->store, scope_of(x), &run, on_idempotency_key_read, x));
+        job_store_read_key(n->store, scope_of(x), &run, on_idempotency_key_read, x);
     }
 }

@@ -45,8 +45,7 @@ static void on_notes_read(void *arg, int status);
 
 static void read_notes(struct runs_evictions *x)
 {
-    base_asked(
-        job_store_list_evictions(x->node->store, &x->node->scope, &x->page, on_notes_read, x));
+    job_store_list_evictions(x->node->store, &x->node->scope, &x->page, on_notes_read, x);
 }
 
 static void read_notes_of_next_node(struct runs_evictions *x)
@@ -81,8 +80,7 @@ static void on_notes_forgotten(void *arg, int status)
 
 static void forget_notes(struct runs_evictions *x)
 {
-    base_asked(job_store_forget_evictions(x->node->store, &x->node->scope, &x->page,
-                                          on_notes_forgotten, x));
+    job_store_forget_evictions(x->node->store, &x->node->scope, &x->page, on_notes_forgotten, x);
 }
 
 static void on_notes_sent(void *arg, const struct peer_call_end *end)
@@ -132,8 +130,8 @@ static void on_notes_read(void *arg, int status)
     }
     const struct member *m = member_find_live_by_id(x->node, x->page.node);
     if (m == NULL && roster_get_disk_id(x->node, x->page.node) != 0) {
-        base_asked(job_store_count_evicted_replicas(x->node->store, &x->node->scope, &x->page,
-                                                    on_unreported_counted, x));
+        job_store_count_evicted_replicas(x->node->store, &x->node->scope, &x->page,
+                                         on_unreported_counted, x);
     } else if (m == NULL || member_has_older_release(m, PROTOCOL_0_7)) {
         read_notes_of_next_node(x); /* the node hears of them after its return or upgrade */
     } else {
@@ -245,8 +243,8 @@ void runs_serve_evictions(struct node *n, struct query *q, struct str from, stru
             return;
         }
     }
-    base_asked(job_store_apply_evictions(n->store, scope_of(q), &x->page, sys_wall_us(),
-                                         on_evictions_applied, x));
+    job_store_apply_evictions(n->store, scope_of(q), &x->page, sys_wall_us(), on_evictions_applied,
+                              x);
 }
 
 /* ---- for the other files ---- */

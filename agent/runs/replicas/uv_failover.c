@@ -91,10 +91,13 @@ static void scan_next_replica_chunk(struct node *n)
 {
     struct runs_failovers *h = n->replicas->failovers;
 
-    base_asked(h->owner != 0 ? job_store_replicas(n->store, &n->scope, h->owner, h->after, CHUNK,
-                                                  on_replica_chunk_read, n)
-                             : job_store_all_replicas(n->store, &n->scope, h->after_owner, h->after,
-                                                      CHUNK, on_replica_chunk_read, n));
+    if (h->owner != 0) {
+        job_store_replicas(n->store, &n->scope, h->owner, h->after, CHUNK, on_replica_chunk_read,
+                           n);
+    } else {
+        job_store_all_replicas(n->store, &n->scope, h->after_owner, h->after, CHUNK,
+                               on_replica_chunk_read, n);
+    }
 }
 
 static void start_replica_scan(struct node *n, uint32_t owner)

@@ -257,7 +257,7 @@ void runs_serve_run_states(struct node *n, struct query *q, struct str from, str
         struct record_read *one = scope_alloc(scope_of(q), sizeof(*one), NULL);
         *one = (struct record_read){ x, &x->v[i] };
         x->pending++;
-        base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, on_record_read, one));
+        job_store_get_known(n->store, scope_of(q), x->v[i].id, on_record_read, one);
     }
     respond_if_all_records_read(x);
 }

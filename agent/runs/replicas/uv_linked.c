@@ -27,10 +27,8 @@ enum {
 static void format_cached_output_name(uint32_t owner, const struct peer_link *link,
                                       char dst[NAME_CAP])
 {
-    char id[ULID_TEXT_CAP];
-
     (void)snprintf(dst, NAME_CAP, "%s-%s.%u-%08x", link->files ? "files" : "stdout",
-                   base_id_text(link->source, id), link->attempt, owner);
+                   ULID_TEXT(link->source), link->attempt, owner);
 }
 
 /* ---- the executor keeps an output ---- */
@@ -103,7 +101,7 @@ void runs_use_cached_output_as_payload(struct node *n, const struct peer_offer *
     char id[ULID_TEXT_CAP];
 
     format_cached_output_name(cluster_hash_node_name(str_of(owner)), &offer->link, kept);
-    if (linkat(n->dirs.spool, kept, n->dirs.spool, base_id_text(offer->run.id, id), 0) == 0) {
+    if (linkat(n->dirs.spool, kept, n->dirs.spool, ulid_format(offer->run.id, id), 0) == 0) {
         log_debug("the payload of run %s is linked from %s", id, kept);
     }
 }
@@ -217,5 +215,5 @@ void runs_serve_file_link_request(struct node *n, struct query *q, struct str fr
     (void)snprintf(x->job->temporary, NAME_CAP, "linking-%llx",
                    (unsigned long long)sys_random_u64());
     format_cached_output_name(cluster_hash_node_name(from), &link, x->job->kept);
-    base_asked(job_store_get_known(n->store, scope_of(x), link.source, on_source_run_read, x));
+    job_store_get_known(n->store, scope_of(x), link.source, on_source_run_read, x);
 }

@@ -129,8 +129,7 @@ static void on_tombstone_read(void *arg, int status, const struct run *tombstone
 static void report_unfound_run(struct locating *x)
 {
     if (x->is_for_claim) {
-        base_asked(
-            job_store_get_tombstone(x->node->store, scope_of(x), x->id, on_tombstone_read, x));
+        job_store_get_tombstone(x->node->store, scope_of(x), x->id, on_tombstone_read, x);
     } else {
         report_location(x, x->may_exist ? x->unheard : NULL, NULL);
     }
@@ -301,7 +300,7 @@ static struct locating *create_search(struct node *n, struct scope *scope, struc
 
 static void read_local_record(struct locating *x)
 {
-    base_asked(job_store_get_known(x->node->store, scope_of(x), x->id, on_local_record_read, x));
+    job_store_get_known(x->node->store, scope_of(x), x->id, on_local_record_read, x);
 }
 
 void runs_locate_run(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,

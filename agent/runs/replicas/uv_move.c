@@ -107,12 +107,12 @@ static void store_confirmation(struct moving *m, struct item *x)
         x->moved = x->run;
         run_set_replica_nodes(&x->moved, x->move.to, x->move.to_len);
         m->pending++;
-        base_asked(job_store_set_replica_nodes(m->node->store, scope_of(m), &x->moved, 1,
-                                               on_confirmation_stored, x));
+        job_store_set_replica_nodes(m->node->store, scope_of(m), &x->moved, 1,
+                                    on_confirmation_stored, x);
     } else if (x->move.kind == RUNS_MOVE_SEND_FILES || runs_has_large_files(m->node, &x->run)) {
         m->pending++;
-        base_asked(job_store_note_files_sent(m->node->store, scope_of(m), x->run.id, x->move.to[0],
-                                             on_confirmation_stored, x));
+        job_store_note_files_sent(m->node->store, scope_of(m), x->run.id, x->move.to[0],
+                                  on_confirmation_stored, x);
     }
 }
 
@@ -280,7 +280,6 @@ void runs_move_ended_runs(struct node *n, const struct runs_move *moves, size_t 
     for (size_t i = 0; i < len; i++) {
         m->v[i].all = m;
         m->v[i].move = moves[i];
-        base_asked(
-            job_store_get_known(n->store, scope_of(m), moves[i].id, on_record_read, &m->v[i]));
+        job_store_get_known(n->store, scope_of(m), moves[i].id, on_record_read, &m->v[i]);
     }
 }

@@ -19,8 +19,7 @@ static void read_next_page(void *arg, int status)
 {
     struct sending *x = arg;
 
-    base_asked(
-        job_store_list_owed(x->node->store, scope_of(x), x->sent.node, x->after, on_page_read, x));
+    job_store_list_owed(x->node->store, scope_of(x), x->sent.node, x->after, on_page_read, x);
 }
 
 /* A page that is not confirmed in time stays in the store, for the replica loop's next walk. */
@@ -33,7 +32,7 @@ static void poll_confirmations(void *arg)
         is_confirmed = runs_replication_is_confirmed(x->node, x->sent.v[i], x->sent.node);
     }
     if (is_confirmed) {
-        base_asked(job_store_clear_owed(x->node->store, scope_of(x), &x->sent, read_next_page, x));
+        job_store_clear_owed(x->node->store, scope_of(x), &x->sent, read_next_page, x);
     } else if (loop_now_ms(x->node->loop) >= x->deadline_ms) {
         read_next_page(x, 0);
     } else {

@@ -390,8 +390,7 @@ static void on_placement_page_read(void *arg, int status)
 
 static void read_placement_page(struct walk *w)
 {
-    base_asked(
-        job_store_placements(w->node->store, scope_of(w), &w->page, on_placement_page_read, w));
+    job_store_placements(w->node->store, scope_of(w), &w->page, on_placement_page_read, w);
 }
 
 static void finish_under_replicated_count(struct walk *w)
@@ -506,8 +505,8 @@ static void on_replica_acks_cleared(void *arg, int status)
  * and the member refuses the records of the adopted runs. */
 void runs_serve_replica_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
-    base_asked(job_store_forget_replica_node(n->store, scope_of(q), cluster_hash_node_name(from),
-                                             on_replica_acks_cleared, q));
+    job_store_forget_replica_node(n->store, scope_of(q), cluster_hash_node_name(from),
+                                  on_replica_acks_cleared, q);
 }
 
 static void begin_repair_scan(struct node *n)
@@ -536,7 +535,7 @@ static void begin_repair_scan(struct node *n)
     if (len == 0) {
         read_placement_page(w);
     } else {
-        base_asked(job_store_note_disks(n->store, scope_of(w), disks, len, on_disk_ids_stored, w));
+        job_store_note_disks(n->store, scope_of(w), disks, len, on_disk_ids_stored, w);
     }
 }
 

@@ -106,7 +106,7 @@ static void on_replicas_stored(void *arg, int status)
         if (is_payload_sent_ahead(v)) {
             runs_end_storing_early_payload(n, v, status == 0);
         } else if (status == 0 && v->has_other_payload) {
-            files_remove(n->dirs.copies, base_id_text(v->run.id, id));
+            files_remove(n->dirs.copies, ulid_format(v->run.id, id));
         }
     }
     for (size_t i = 0; status == 0 && i < x->job->copies.n; i++) {
@@ -128,10 +128,10 @@ static void on_replicas_stored(void *arg, int status)
             send_final_record_to_owner(n, v, x->from);
         }
         if (v->dropped && run_is_ended(&v->run)) {
-            log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
+            log_debug("the surplus replica of run %s is dropped", ulid_format(v->run.id, id));
             runs_retention_drop_replica(n, &v->run);
         } else if (v->dropped) {
-            files_remove(n->dirs.copies, base_id_text(v->run.id, id)); /* the replica's payload */
+            files_remove(n->dirs.copies, ulid_format(v->run.id, id)); /* the replica's payload */
         }
     }
 }
@@ -185,8 +185,8 @@ static void store_replicas(void *arg)
             runs_reclaim_if_running(x->query->node, &copies->v[i].run);
         }
     }
-    base_asked(job_store_replicate(x->query->node->store, scope_of(x), copies->v, copies->n,
-                                   on_replicas_stored, x));
+    job_store_replicate(x->query->node->store, scope_of(x), copies->v, copies->n,
+                        on_replicas_stored, x);
 }
 
 static void serve_records(struct node *n, struct query *q, struct str from, struct str body)
@@ -269,7 +269,7 @@ static void serve_hash_list(struct node *n, struct query *q, uint32_t owner, str
     x->check =
         (struct job_replica_check){ .owner = owner, .hashes = x->list.v, .len = x->list.len };
     x->check.others = scope_alloc(scope_of(q), x->list.len * sizeof *x->check.others, NULL);
-    base_asked(job_store_check_replicas(n->store, scope_of(q), &x->check, on_replicas_checked, x));
+    job_store_check_replicas(n->store, scope_of(q), &x->check, on_replicas_checked, x);
 }
 
 void runs_serve_replication_request(struct node *n, struct query *q, struct str from,
@@ -324,8 +324,8 @@ static void on_record_read_for_location(void *arg, int status, const struct run 
     if (runs_is_acceptance_pending(x->node, x->id) || runs_claim_is_pending(x->node, x->id)) {
         respond_with_run_location(x, 0, RUNS_ACCEPTING, NULL);
     } else if (status == -ENOENT) {
-        base_asked(job_store_get_tombstone(x->node->store, scope_of(x), x->id,
-                                           on_tombstone_read_for_location, x));
+        job_store_get_tombstone(x->node->store, scope_of(x), x->id, on_tombstone_read_for_location,
+                                x);
     } else {
         if (status == 0 && !own && x->does_owner_lack && !run_is_ended(run)) {
             runs_ask_owner_soon(x->node, run_owner(run));
@@ -348,5 +348,5 @@ void runs_serve_run_location(struct node *n, struct query *q, struct str from, s
     *x = (struct where){
         .node = n, .query = q, .id = about.id, .does_owner_lack = about.is_refused
     };
-    base_asked(job_store_get_known(n->store, scope_of(q), x->id, on_record_read_for_location, x));
+    job_store_get_known(n->store, scope_of(q), x->id, on_record_read_for_location, x);
 }

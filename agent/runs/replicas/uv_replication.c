@@ -276,7 +276,7 @@ static void on_refused_run_deleted(void *arg, int status)
     if (status != 0) {
         log_error("cannot remove a refused run from the database: %s", err_name(status));
     } else {
-        files_remove(f.node->dirs.spool, base_id_text(f.id, id));
+        files_remove(f.node->dirs.spool, ulid_format(f.id, id));
     }
 }
 
@@ -288,7 +288,7 @@ static void delete_refused_run(struct runs_replication *c)
     *f = (struct forgetting){ .node = n, .id = c->id, .of_batch = c->batch_index != 0 };
     n->runs->batches.forgetting += f->of_batch ? 1 : 0;
     if (c->status == 0) {
-        base_asked(job_store_forget(n->store, scope_of(f), c->id, on_refused_run_deleted, f));
+        job_store_forget(n->store, scope_of(f), c->id, on_refused_run_deleted, f);
     } else {
         on_refused_run_deleted(f, 0); /* the store never had the record */
     }
@@ -434,9 +434,9 @@ static void on_result_mark_stored(void *arg, int status)
 
 void runs_note_result_replicated(struct node *n, struct ulid id, bool is_replicated)
 {
-    base_asked(job_store_note_files_sent(n->store, &n->scope, id,
-                                         is_replicated ? n->id32 : JOB_FILES_UNREPLICATED,
-                                         on_result_mark_stored, n));
+    job_store_note_files_sent(n->store, &n->scope, id,
+                              is_replicated ? n->id32 : JOB_FILES_UNREPLICATED,
+                              on_result_mark_stored, n);
 }
 
 void runs_replication_on_ack(struct runs_replication_at *h)
@@ -837,7 +837,7 @@ void runs_end_replica_move(struct node *n, struct ulid id)
     if (c != NULL) {
         c->moving = false;
     } else {
-        docs_drop(&n->runs->docs, str_of(base_id_text(id, key)));
+        docs_drop(&n->runs->docs, str_of(ulid_format(id, key)));
     }
 }
 

@@ -269,7 +269,6 @@ static int open_file_to_send(struct sender *s, const struct runs_replication *c,
 {
     struct node *n = s->node;
     char dir[SANDBOX_DIR_CAP];
-    char id[ULID_TEXT_CAP];
     struct stat st;
 
     if (bit != 0) {
@@ -280,8 +279,7 @@ static int open_file_to_send(struct sender *s, const struct runs_replication *c,
                    ? files_output_open(n->dirs.outputs, dir, files_output_names[bit - 1], ret)
                    : fd;
     }
-    AUTO_FD int fd =
-        openat(n->dirs.spool, base_id_text(c->id, id), O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
+    AUTO_FD int fd = openat(n->dirs.spool, ULID_TEXT(c->id), O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
     if (fd < 0 || fstat(fd, &st) != 0) {
         return -errno;
     }
@@ -435,7 +433,6 @@ static void send_file(struct sender *s, struct runs_replication_at *h, const str
                       unsigned bits)
 {
     struct node *n = s->node;
-    char id[ULID_TEXT_CAP];
     char target[128];
     uint64_t bytes = 0;
     unsigned bit = 0;
@@ -459,7 +456,7 @@ static void send_file(struct sender *s, struct runs_replication_at *h, const str
         return;
     }
     (void)snprintf(target, sizeof(target), "/v1/peer/copy/%s?attempt=%u&file=%s",
-                   base_id_text(h->copy->id, id), h->copy->attempt,
+                   ULID_TEXT(h->copy->id), h->copy->attempt,
                    bit == 0 ? "payload" : files_output_names[bit - 1]);
     struct upload *u = choose_lane(s, h->copy);
     const struct http_call_events events = { .on_done = on_file_sent,
@@ -509,7 +506,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
     c->asking = false;
     struct doc *doc = status == 0 && spec != NULL ? doc_new(job_dup(spec)) : NULL;
     if (doc != NULL) {
-        docs_put(&n->runs->docs, str_of(base_id_text(a.id, key)), doc);
+        docs_put(&n->runs->docs, str_of(ulid_format(a.id, key)), doc);
         doc_unref(doc);
     } else if (status == -ENOENT && c->ended) {
         skip_nodes_without_run(n, a.id);
@@ -538,7 +535,7 @@ static void request_run_document(struct runs_replication *c)
     *a = (struct asking){ .node = c->node, .id = c->id };
     c->asking = true;
     c->node->replicas->senders.document_reads++;
-    base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document_read, a));
+    job_store_get_run(c->node->store, scope_of(a), c->id, on_document_read, a);
 }
 
 /* Appends a run's entry to the message in `out`. A small output goes in the same entry as the final
@@ -578,9 +575,8 @@ static bool append_full_replica(struct runs_replication_at *h, struct buf *out)
     AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
     AUTO_BUF struct buf payload = BUF_INIT(PEER_REPLICA_PAYLOAD_MAX);
     AUTO_BODY struct body kept = { .form = BODY_NONE };
-    char id[ULID_TEXT_CAP];
 
-    struct doc *doc = docs_get(&n->runs->docs, str_of(base_id_text(c->id, id)));
+    struct doc *doc = docs_get(&n->runs->docs, str_of(ULID_TEXT(c->id)));
     if (doc == NULL) {
         if (!c->asking) {
             request_run_document(c);
@@ -818,12 +814,11 @@ static void skip_replica(struct runs_replication_at *h)
 static bool must_await_document_reads(const struct runs_replication_at *h)
 {
     struct node *n = h->copy->node;
-    char id[ULID_TEXT_CAP];
 
     if (h->has || n->replicas->senders.document_reads < DOCUMENT_READS_MAX) {
         return false;
     }
-    struct doc *doc = docs_get(&n->runs->docs, str_of(base_id_text(h->copy->id, id)));
+    struct doc *doc = docs_get(&n->runs->docs, str_of(ULID_TEXT(h->copy->id)));
     doc_unref(doc);
     return doc == NULL;
 }

@@ -59,7 +59,7 @@ static void store_mark(void *arg)
     run.launch_boot = x->launch_boot;
     x->node->replicas->on_event(x->node, &ev);
     /* The queue's write is lazy. When this write is durable, that one is too. */
-    base_asked(job_store_put_run(x->node->store, scope_of(x), &run, NULL, on_mark_stored, x));
+    job_store_put_run(x->node->store, scope_of(x), &run, NULL, on_mark_stored, x);
 }
 
 void runs_record_only_start(struct node *n, struct scope *scope, const struct run *attempt,

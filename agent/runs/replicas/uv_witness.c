@@ -82,8 +82,8 @@ static void read_next_page(struct check *x)
     } else if (x->search != NULL) {
         runs_continue_digest_search(x->search);
     } else {
-        base_asked(job_store_open_replicas(x->node->store, scope_of(x), x->owner, x->last,
-                                           PEER_MSG_CHECK_MAX, on_outboxes_read, x));
+        job_store_open_replicas(x->node->store, scope_of(x), x->owner, x->last, PEER_MSG_CHECK_MAX,
+                                on_outboxes_read, x);
     }
 }
 
@@ -182,7 +182,7 @@ static void read_differing_replicas(void *arg, int status, const struct ulid *id
     begin_page(x, status, len, len != 0);
     x->reads = len;
     for (size_t i = 0; i < len; i++) {
-        base_asked(job_store_get_known(x->node->store, scope_of(x), ids[i], on_replica_read, x));
+        job_store_get_known(x->node->store, scope_of(x), ids[i], on_replica_read, x);
     }
     if (len == 0) {
         finish_check(x);

@@ -54,13 +54,12 @@ static void forward_winning_record(struct node *n, const struct run *winner, con
 static void log_given_up_run(struct node *n, const struct run *winner)
 {
     const char *name = member_get_name(n, run_owner(winner));
-    char id[ULID_TEXT_CAP];
     unsigned unlogged = 0;
 
     if (log_limit_ok(&n->replicas->given_up_log, loop_now_ms(n->loop), &unlogged)) {
         log_warn("run %s now belongs to '%s' (epoch %u): this node drops it (further such runs "
                  "are not logged for a minute)",
-                 base_id_text(winner->id, id), name != NULL ? name : "another node", winner->epoch);
+                 ULID_TEXT(winner->id), name != NULL ? name : "another node", winner->epoch);
     }
 }
 
@@ -77,10 +76,10 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
     if (v->restored) {
         log_warn(
             "this node's record of run %s was outdated: the run has ended, and a replica has its result",
-            base_id_text(stands->id, id));
+            ulid_format(stands->id, id));
     } else if (!runs_is_node_leaving(n) && !stands->is_deleted &&
                job_core_run(get_run_queue(n), stands->id, &now)) {
-        log_debug("run %s is given up (epoch %u)", base_id_text(stands->id, id), stands->epoch);
+        log_debug("run %s is given up (epoch %u)", ulid_format(stands->id, id), stands->epoch);
         log_given_up_run(n, stands);
     }
     if (job_core_run(get_run_queue(n), stands->id, &now)) {
@@ -109,7 +108,7 @@ void runs_give_up_ownership(struct node *n, const struct job_replica *v)
     runs_stop_tracking_batch(n, stands->id);
     BASE_NOTIFY(n, run_let_go, n, stands->id);
     if (v->has_other_payload) {
-        files_remove(n->dirs.spool, base_id_text(stands->id, id));
+        files_remove(n->dirs.spool, ulid_format(stands->id, id));
     }
     if (v->said == JOB_REPLICA_DEMOTED && !is_same_end) {
         remove_attempt_dirs(n, &v->stands);
@@ -146,7 +145,6 @@ void runs_reclaim_if_running(struct node *n, const struct run *come)
 {
     struct run own;
     struct job_event ev = { .type = JOB_EV_RECLAIMED, .id = come->id, .run = &own };
-    char id[ULID_TEXT_CAP];
 
     if (run_owner(come) == n->id32 || !job_core_run(get_run_queue(n), come->id, &own) ||
         job_replica_cmp(come, &own) <= 0) {
@@ -168,7 +166,7 @@ void runs_reclaim_if_running(struct node *n, const struct run *come)
     log_warn(
         "run %s stays with this node (epoch %u): another node took it over during a split, but "
         "its attempt is still running",
-        base_id_text(own.id, id), own.epoch);
+        ULID_TEXT(own.id), own.epoch);
     runs_renew_remote_attempt_epoch(n, &own);
     runs_process_job_event(n, &ev);
     runs_announce_adoption(n, &own, come);
@@ -200,7 +198,7 @@ void runs_act_on_merged_record(struct node *n, const struct job_replica *v)
         runs_send_cancel_to_owner(n, v->said == JOB_REPLICA_REFUSED ? &v->stands : &v->run);
     }
     if (v->has_joined_outbox) {
-        base_asked(job_store_get_known(n->store, &n->scope, v->run.id, pass_on_joined_outbox, n));
+        job_store_get_known(n->store, &n->scope, v->run.id, pass_on_joined_outbox, n);
     }
 }
 
@@ -239,17 +237,16 @@ void runs_yield_to_record(struct node *n, const struct run *stands)
     y->v.own = run_owner(stands) == n->id32;
     y->v.has_large_files = runs_has_large_files(n, stands);
     n->replicas->yielding++;
-    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y));
+    job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y);
 }
 
 void runs_delete_replica(struct node *n, struct ulid id)
 {
     struct yielding *y = scope_open(&n->scope, sizeof(*y), NULL);
-    char name[ULID_TEXT_CAP];
 
     y->node = n;
     y->v.run.id = id;
     y->v.gone = true;
-    files_remove(n->dirs.copies, base_id_text(id, name));
-    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y));
+    files_remove(n->dirs.copies, ULID_TEXT(id));
+    job_store_replicate(n->store, scope_of(y), &y->v, 1, on_ownership_loss_stored, y);
 }

@@ -41,8 +41,6 @@ static struct twice_ended_job *find_entry(struct runs_ended_twice *all, const ch
 
 void runs_note_merged_end(struct node *n, const struct job_replica *v)
 {
-    char id[ULID_TEXT_CAP];
-
     telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
     if (v->doubled_state == RUN_LOST || v->doubled_state == RUN_CANCELLED) {
         return; /* no program has ended in that way */
@@ -55,8 +53,8 @@ void runs_note_merged_end(struct node *n, const struct job_replica *v)
     if (is_known_job && ulid_eq(x->last, v->run.id)) {
         return;
     }
-    log_warn("run %s has ended on two nodes; the result '%s' is set aside",
-             base_id_text(v->run.id, id), run_state_name((enum run_state)v->doubled_state));
+    log_warn("run %s has ended on two nodes; the result '%s' is set aside", ULID_TEXT(v->run.id),
+             run_state_name((enum run_state)v->doubled_state));
     *x = (struct twice_ended_job){ .last = v->run.id,
                                    .lost_state = v->doubled_state,
                                    .has_more = is_known_job,
@@ -75,7 +73,7 @@ void runs_report_ended_twice(struct node *n, const struct problem_sink *sink)
             continue;
         }
         const struct problem p = { PROBLEM_RUN_ENDED_TWICE, .subject = str_of(x->job),
-                                   .id = str_of(base_id_text(x->last, id)), .at_us = x->wall_us };
+                                   .id = str_of(ulid_format(x->last, id)), .at_us = x->wall_us };
         problem_report(sink, p,
                        "%s of %s ended twice while nodes did not reach each other, and a result "
                        "(%s) was set aside",

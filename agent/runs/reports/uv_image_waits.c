@@ -138,7 +138,7 @@ void runs_report_image_waits(struct node *n, const struct problem_sink *sink, st
         }
         const struct problem p = { PROBLEM_IMAGE_UNAVAILABLE, .subject = str_of(scratch->job),
                                    .part = str_of(scratch->image),
-                                   .id = str_of(base_id_text(w->run, id)), .at_us = w->since_us };
+                                   .id = str_of(ulid_format(w->run, id)), .at_us = w->since_us };
         problem_report(sink, p, "runs of %s wait for the image %s, which %s cannot get: %s",
                        scratch->job[0] != '\0' ? scratch->job : "no job", scratch->image, w->node,
                        w->why);

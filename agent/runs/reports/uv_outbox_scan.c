@@ -53,8 +53,7 @@ static void read_outbox_page(void *arg)
 {
     struct scan *x = arg;
 
-    base_asked(job_store_outboxes(x->node->store, scope_of(x), x->level, x->ended_us, x->id,
-                                  on_page_read, x));
+    job_store_outboxes(x->node->store, scope_of(x), x->level, x->ended_us, x->id, on_page_read, x);
 }
 
 void runs_outbox_scan(struct node *n, enum job_outbox_level level, runs_outbox_each_fn *each,

@@ -44,8 +44,7 @@ static void write_progress(void *arg)
     struct run run;
 
     if (!job_core_run(get_run_queue(n), q->id, &run)) {
-        base_asked(job_store_set_progress(n->store, scope_of(q), q->id, &x->progress,
-                                          on_progress_stored, x));
+        job_store_set_progress(n->store, scope_of(q), q->id, &x->progress, on_progress_stored, x);
     } else if (run_is_ended(&run)) {
         retry_write_later(x);
     } else {

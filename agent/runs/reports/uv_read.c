@@ -9,9 +9,7 @@
 
 struct doc *runs_get_cached_document(struct node *n, struct ulid id)
 {
-    char key[ULID_TEXT_CAP];
-
-    return docs_get(&n->runs->docs, str_of(base_id_text(id, key)));
+    return docs_get(&n->runs->docs, str_of(ULID_TEXT(id)));
 }
 
 /* ---- runs ---- */
@@ -87,8 +85,7 @@ static void on_run_read(void *arg, int status, const struct run *run, bool own)
 
     if (status == -ENOENT && !executor_remote_attempt(q->node, q->id, &here) &&
         table_count(table_core(q->node->table), TABLE_DELETED) != 0) {
-        base_asked(
-            job_store_get_tombstone(q->node->store, scope_of(q), q->id, on_tombstone_read, q));
+        job_store_get_tombstone(q->node->store, scope_of(q), q->id, on_tombstone_read, q);
         return;
     }
     if (own || !executor_remote_attempt(q->node, q->id, &here) ||
@@ -109,7 +106,7 @@ void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 
     q->id = id;
     q->fn.run = fn;
-    base_asked(job_store_get_known(n->store, scope_of(q), id, on_run_read, q));
+    job_store_get_known(n->store, scope_of(q), id, on_run_read, q);
 }
 
 static void on_attempts_read(void *arg, int status, const struct run *runs, size_t n, bool more)
@@ -129,7 +126,7 @@ void runs_list_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void
     struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.runs = fn;
-    base_asked(job_store_attempts(n->store, scope_of(q), id, on_attempts_read, q));
+    job_store_attempts(n->store, scope_of(q), id, on_attempts_read, q);
 }
 
 static void on_runs_found(void *arg, int status, struct job_store_found *found)
@@ -163,7 +160,7 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
         }
     }
     q->fn.found = fn;
-    base_asked(job_store_find(n->store, scope_of(q), filter, &members, on_runs_found, q));
+    job_store_find(n->store, scope_of(q), filter, &members, on_runs_found, q);
 }
 
 /* ---- where runs are ---- */

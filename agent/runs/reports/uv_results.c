@@ -238,8 +238,7 @@ static void read_result_page(struct listing *x)
 
     x->count = x->batch->batch_len - x->from < PAGE ? x->batch->batch_len - x->from : PAGE;
     if (x->peer[0] == '\0') {
-        base_asked(job_store_batched(x->node->store, scope_of(x), after, x->count,
-                                     on_local_results_read, x));
+        job_store_batched(x->node->store, scope_of(x), after, x->count, on_local_results_read, x);
         return;
     }
     write_page_request(&body, after, x->count);
@@ -368,6 +367,5 @@ void runs_serve_results(struct node *n, struct query *q, struct str from, struct
             PAGE);
         return;
     }
-    base_asked(
-        job_store_batched(n->store, scope_of(q), after, (uint32_t)count, send_result_page, q));
+    job_store_batched(n->store, scope_of(q), after, (uint32_t)count, send_result_page, q);
 }

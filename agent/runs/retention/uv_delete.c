@@ -51,10 +51,9 @@ static void write_tombstone(struct deletion *d)
 {
     AUTO_BUF struct buf value = BUF_INIT(RECORD_MAX);
     struct node *n = d->query->node;
-    char id[ULID_TEXT_CAP];
     struct err e = { .code = 0 };
 
-    (void)snprintf(d->key, sizeof d->key, "%s/%s", d->run.job, base_id_text(d->run.id, id));
+    (void)snprintf(d->key, sizeof d->key, "%s/%s", d->run.job, ULID_TEXT(d->run.id));
     INSIST(job_write_tombstone(&d->run, &value) == 0);
     const struct str key = str_of(d->key);
     int rc = base_rows_admit(n, d->caller.prefix, TABLE_DELETED, key, value.len, &e);
@@ -100,8 +99,8 @@ static void on_pipeline_root_located(void *arg, const char *node, const struct r
         query_refuse(d->query, ANSWER_CONFLICT,
                      "the run's pipeline has not ended: wait for it, or cancel it first");
     } else {
-        base_asked(job_store_check_closed(d->query->node->store, scope_of(d), &d->run,
-                                          on_deletability_checked, d));
+        job_store_check_closed(d->query->node->store, scope_of(d), &d->run, on_deletability_checked,
+                               d);
     }
 }
 
@@ -114,12 +113,11 @@ static void check_pipeline_ended(struct deletion *d)
 static void on_batch_located(void *arg, const char *node, const struct run *batch)
 {
     struct deletion *d = arg;
-    char id[ULID_TEXT_CAP];
 
     if (batch != NULL) {
         query_refuse(d->query, ANSWER_CONFLICT,
                      "a run of a batch cannot be deleted alone: delete the whole batch, %s",
-                     base_id_text(batch->id, id));
+                     ULID_TEXT(batch->id));
     } else if (node != NULL) {
         refuse_for_silent_node(d->query, "run's batch", node);
     } else {
@@ -156,6 +154,6 @@ void runs_delete(struct node *n, const struct caller *caller, struct ulid id, an
     if (!n->ready || fitness_get_own_state(n) == FITNESS_CATCHING_UP) {
         query_refuse(q, ANSWER_STARTING, "the node's record of the run may be outdated: try again");
     } else {
-        base_asked(job_store_get_known(n->store, scope_of(q), id, on_record_read, d));
+        job_store_get_known(n->store, scope_of(q), id, on_record_read, d);
     }
 }

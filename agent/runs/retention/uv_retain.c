@@ -132,10 +132,8 @@ static void count_dropped_keys(struct node *n, uint64_t total)
 
 void runs_retention_clean_up(struct node *n, const struct job_store_gone *gone, size_t len)
 {
-    char id[ULID_TEXT_CAP];
-
     for (size_t i = 0; i < len; i++) { /* a new tombstone is not at its arbiters yet */
-        runs_mark_key_for_move(n, JOB_STORE_EXPIRED, str_of(base_id_text(gone[i].id, id)));
+        runs_mark_key_for_move(n, JOB_STORE_EXPIRED, str_of(ULID_TEXT(gone[i].id)));
     }
     runs_retention_remove_files(n, gone, len);
 }
@@ -171,8 +169,7 @@ static void request_expired_run_deletion(struct node *n)
     n->runs->retention->asking = true;
     n->runs->retention->more = false;
     n->runs->retention->new_bytes = 0;
-    base_asked(
-        job_store_retain(n->store, &n->scope, now_us, buf_str(&tenants), on_runs_deleted, n));
+    job_store_retain(n->store, &n->scope, now_us, buf_str(&tenants), on_runs_deleted, n);
 }
 
 /* Asks the store to delete the next ended runs, if it has more, but only after the files of the
@@ -315,8 +312,8 @@ static void keep_needed_images(struct node *n)
     u = scope_open(&n->scope, sizeof(*u), NULL);
     n->runs->retention->uses_ms = now;
     u->node = n;
-    base_asked(job_store_load_unfinished(n->store, scope_of(u), on_unfinished_run_page_read,
-                                         on_unfinished_runs_loaded, u));
+    job_store_load_unfinished(n->store, scope_of(u), on_unfinished_run_page_read,
+                              on_unfinished_runs_loaded, u);
 }
 
 /* Runs retention once a second. If the store has written nothing for a minute, runs can only expire

@@ -49,7 +49,6 @@ static void end_purge(struct purge *p)
 static void drop_run_from_memory(struct node *n, const struct run *tombstone, struct ulid id)
 {
     struct job_replica v = { .run = *tombstone, .said = JOB_REPLICA_DEMOTED };
-    char text[ULID_TEXT_CAP];
 
     v.run.id = id;
     v.run.batch_index += (uint32_t)ulid_behind(tombstone->id, id);
@@ -60,7 +59,7 @@ static void drop_run_from_memory(struct node *n, const struct run *tombstone, st
         v.stands = v.run;
     }
     runs_give_up_ownership(n, &v);
-    docs_drop(&n->runs->docs, str_of(base_id_text(id, text)));
+    docs_drop(&n->runs->docs, str_of(ULID_TEXT(id)));
 }
 
 static void retry_purge(struct purge *p, int status)
@@ -108,8 +107,7 @@ static void delete_next_runs(struct purge *p)
 
     n->runs->tombstones->active++;
     table_apply_begin(n->table);
-    base_asked(job_store_delete_runs(n->store, scope_of(p), p->tombstone, p->deleted_us,
-                                     on_runs_deleted, p));
+    job_store_delete_runs(n->store, scope_of(p), p->tombstone, p->deleted_us, on_runs_deleted, p);
 }
 
 static void begin_purge(struct purge *p)
@@ -190,7 +188,7 @@ static bool expire_tombstones(struct node *n)
     for (size_t i = 0; i < len; i++) {
         (void)table_remove(n->table, TABLE_DELETED, str_of(keys[i]), NULL, NULL, NULL);
     }
-    base_asked(job_store_expire_tombstones(n->store, before_ms > 0 ? before_ms * 1000 : 0));
+    job_store_expire_tombstones(n->store, before_ms > 0 ? before_ms * 1000 : 0);
     return len == EXPIRE_MAX;
 }
 

@@ -395,8 +395,7 @@ static void on_preceding_run_read(void *arg, int status, const struct run *run,
  */
 static void read_preceding_run(struct following *f)
 {
-    base_asked(
-        job_store_get_record(f->node->store, scope_of(f), f->what.run, on_preceding_run_read, f));
+    job_store_get_record(f->node->store, scope_of(f), f->what.run, on_preceding_run_read, f);
 }
 
 /* Submits the run with its payload, or as a run that fails for lack of it, or tries again later. */
@@ -619,8 +618,7 @@ static void prepare_firing(struct runs_firing *firing)
     } else if (f->is_owned) {
         look_at_round(f);
     } else {
-        base_asked(
-            job_store_get_record(f->node->store, scope_of(f), f->what.run, on_ended_run_read, f));
+        job_store_get_record(f->node->store, scope_of(f), f->what.run, on_ended_run_read, f);
     }
 }
 
@@ -796,13 +794,12 @@ void triggers_after_restart_step(struct node *n, const struct run *step, answer_
     const struct trigger_after *a =
         trigger_after_find_by_position(triggers_find(n, str_of(step->job)), place.after);
     struct triggers_follower what = { .run = cause.run, .place = place.after };
-    char id[ULID_TEXT_CAP];
 
-    base_asked(cause.error);
+    INSIST(cause.error == 0);
     run_set_text(what.prior, sizeof what.prior, cause.job);
     memcpy(what.job, step->job, sizeof what.job);
     what.end = a != NULL && a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
-    (void)snprintf(what.key, sizeof what.key, "after:again:%s", base_id_text(step->id, id));
+    (void)snprintf(what.key, sizeof what.key, "after:again:%s", ULID_TEXT(step->id));
     /* It is a join also after one job: the input comes from the newest steps. */
     struct following *f = begin_pending_start(n, &what, NULL, RUN_ROLE_JOIN);
     f->retry = query_new(n, NULL, arg);

@@ -294,14 +294,12 @@ static void report_error(struct making *m, int rc, const char *action)
 static void report_missing_input(struct making *m, int rc, struct ulid run, const char *what)
 {
     const struct ulid source = get_current_source_run(m->job)->record.id;
-    char id[ULID_TEXT_CAP];
-    char batch[ULID_TEXT_CAP];
 
     if (ulid_eq(run, source)) {
-        (void)err_say(&m->result.error, rc, "run %s: %s", base_id_text(run, id), what);
+        (void)err_say(&m->result.error, rc, "run %s: %s", ULID_TEXT(run), what);
     } else {
         (void)err_say(&m->result.error, rc, "run %s: %s (that run is an item of batch %s)",
-                      base_id_text(run, id), what, base_id_text(source, batch));
+                      ULID_TEXT(run), what, ULID_TEXT(source));
     }
     m->fn(m->arg);
 }
@@ -370,13 +368,12 @@ static void fetch_output_from_peer(struct making *m)
     struct copying *job = m->job;
     const struct part part = get_current_output(job);
     const struct member *peer = runs_get_next_result_node(m->node, &m->holders);
-    char id[ULID_TEXT_CAP];
     char target[128];
 
     if (peer != NULL) {
         (void)snprintf(job->fetched, sizeof job->fetched, "%s-part", job->spool);
         (void)snprintf(target, sizeof target, "/v1/peer/%s/%s?attempt=%u&bytes=%" PRIu64,
-                       job->files ? "files" : "stdout", base_id_text(part.run, id), part.attempt,
+                       job->files ? "files" : "stdout", ULID_TEXT(part.run), part.attempt,
                        part.bytes);
         (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, job->dirs.spool,
                                job->fetched, part.bytes, on_output_fetched, m);
@@ -541,8 +538,7 @@ static void on_document_read(void *arg, int status, const struct job *spec, bool
         report_missing_input(m, -ENODATA, s->record.id,
                              "this batch was retried before its output was read");
     } else { /* a user has retried the run since it ended */
-        base_asked(
-            job_store_attempts(m->node->store, scope_of(m), s->record.id, on_attempts_read, m));
+        job_store_attempts(m->node->store, scope_of(m), s->record.id, on_attempts_read, m);
     }
 }
 
@@ -555,8 +551,8 @@ static void on_source_run_read(void *arg, int status, const struct run *run, con
         s->record = s->has_record ? s->record : *run;
         on_document_read(m, 0, spec, false, false);
     } else if (s->has_record) {
-        base_asked(job_store_get_job(m->node->store, scope_of(m), str_of(s->record.job),
-                                     s->record.revision, on_document_read, m));
+        job_store_get_job(m->node->store, scope_of(m), str_of(s->record.job), s->record.revision,
+                          on_document_read, m);
     } else {
         on_attempts_read(m, status, NULL, 0, false);
     }
@@ -564,8 +560,8 @@ static void on_source_run_read(void *arg, int status, const struct run *run, con
 
 static void read_source_run(struct making *m)
 {
-    base_asked(job_store_get_run(m->node->store, scope_of(m),
-                                 get_current_source_run(m->job)->record.id, on_source_run_read, m));
+    job_store_get_run(m->node->store, scope_of(m), get_current_source_run(m->job)->record.id,
+                      on_source_run_read, m);
 }
 
 /* ---- functions for uv_after.c ---- */

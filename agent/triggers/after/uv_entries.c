@@ -9,7 +9,6 @@
 void triggers_fill_follower_identity(const struct trigger_entry *x, size_t place, const char *prior,
                                      struct triggers_follower *f)
 {
-    char id[ULID_TEXT_CAP];
     char retries[16] = "";
 
     (void)str_copy(f->job, sizeof f->job, str_of(x->name));
@@ -18,8 +17,8 @@ void triggers_fill_follower_identity(const struct trigger_entry *x, size_t place
     if (f->user_retries != 0) {
         (void)snprintf(retries, sizeof retries, ":%u", f->user_retries % 100000);
     }
-    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%s%s", x->name, f->place,
-                   base_id_text(f->run, id), retries);
+    (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%s%s", x->name, f->place, ULID_TEXT(f->run),
+                   retries);
 }
 
 /* Does a round of planned times fail if this run does not end as the trigger requires? */

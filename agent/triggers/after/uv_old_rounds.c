@@ -81,12 +81,11 @@ static void finish_round(struct triggers_fan_end *e, const struct trigger_after 
     AUTO_BUF struct buf last = BUF_INIT(TEXT_CAP);
     const char *job = e->what.job;
     char key[TRIGGERS_KEY_CAP];
-    char id[ULID_TEXT_CAP];
     char past[TEXT_CAP];
 
     for (size_t i = 0; i < a->jobs_len; i++) {
         const struct ulid run = r->ends[(e->entry.job + i) % a->jobs_len][0].run;
-        (void)buf_addf(&last, " %s", base_id_text(run, id));
+        (void)buf_addf(&last, " %s", ULID_TEXT(run));
     }
     (void)snprintf(past, sizeof past, ";%.*s%.*s", STR_ARG(read_row(e->node, job, a, LAST)),
                    STR_ARG(read_row(e->node, job, a, PAST)));
@@ -102,7 +101,6 @@ static enum trigger_round_step count_end(struct triggers_fan_end *e, const struc
 {
     struct trigger_round r = { .number = 1 };
     char key[TRIGGERS_KEY_CAP];
-    char id[ULID_TEXT_CAP];
     char value[TEXT_CAP];
 
     triggers_add_old_ends(e->node, e->what.job, a, &r);
@@ -110,7 +108,7 @@ static enum trigger_round_step count_end(struct triggers_fan_end *e, const struc
     if (!ulid_eq(counted, e->entry.run) && (!ulid_is_zero(counted) || a->common.paused)) {
         return TRIGGER_ROUND_SKIP;
     }
-    (void)snprintf(value, sizeof value, " %s %s", base_id_text(e->entry.run, id),
+    (void)snprintf(value, sizeof value, " %s %s", ULID_TEXT(e->entry.run),
                    e->node->settings.node.name);
     for (size_t row = 0; row < a->jobs_len; row++) {
         if (strcmp(trigger_after_get_job(a, row), e->what.prior) == 0 &&
@@ -134,9 +132,7 @@ bool triggers_advance_old_round(struct triggers_fan_end *e, const struct trigger
     if (round.n != 0) {
         /* The run's last owner may have died before it started the job. */
         const bool is_repeat = e->what.user_retries != 0 && !e->is_reloaded;
-        char id[ULID_TEXT_CAP];
-        const bool is_first =
-            str_eqs(str_slice(round, 1, ULID_TEXT_LEN), base_id_text(e->entry.run, id));
+        const bool is_first = str_eqs(str_slice(round, 1, ULID_TEXT_LEN), ULID_TEXT(e->entry.run));
         make_key(e, round);
         *ret = is_first && !is_repeat ? TRIGGER_ROUND_START : TRIGGER_ROUND_CLOSE;
         return true;

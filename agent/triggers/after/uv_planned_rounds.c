@@ -246,7 +246,6 @@ static void describe_failure(struct triggers_fan_end *e, const struct trigger_af
     const size_t row = (size_t)__builtin_ctz(trigger_round_list_failed_jobs(r, e->absent));
     const struct ulid run = r->ends[row][0].run;
     char time[TIME_TEXT_CAP];
-    char id[ULID_TEXT_CAP];
 
     e->inputs.len = 0;
     (void)snprintf(e->key, sizeof e->key, "after:%s:%u:%llu:failed", e->what.job, a->place,
@@ -257,7 +256,7 @@ static void describe_failure(struct triggers_fan_end *e, const struct trigger_af
                        time_format(e->pairing.times[row].at_us, time));
     } else {
         (void)snprintf(e->error, sizeof e->error, "'%s' has not succeeded: retry its run %s",
-                       trigger_after_get_job(a, row), base_id_text(run, id));
+                       trigger_after_get_job(a, row), ULID_TEXT(run));
     }
 }
 

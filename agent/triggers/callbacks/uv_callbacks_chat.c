@@ -53,14 +53,12 @@ bool callbacks_chat_admit_message(struct node *n, const struct run *run,
 {
     AUTO_JSON struct json_doc *doc = NULL;
     char key[KEY_CAP];
-    char run_id[ULID_TEXT_CAP];
     char id[CALLBACKS_DELIVERY_ID_CAP];
 
     if (run->job[0] == '\0' || n->table == NULL) {
         return true;
     }
-    (void)snprintf(id, sizeof id, "%s.%u.%u", base_id_text(run->id, run_id), end->attempt,
-                   end->end);
+    (void)snprintf(id, sizeof id, "%s.%u.%u", ULID_TEXT(run->id), end->attempt, end->end);
     const struct json *v = read_rate_limit_row(n, run->job, key, &doc);
     if (strcmp(json_text(v, "sent"), id) == 0) {
         return true; /* the row was stored before a crash, and the run's end was not */

@@ -263,10 +263,8 @@ struct callbacks_delivery *callbacks_delivery_find(const struct callbacks *c, st
                                                    const struct run_outbox_entry *entry,
                                                    char id[CALLBACKS_DELIVERY_ID_CAP])
 {
-    char run_id[ULID_TEXT_CAP];
-
-    (void)snprintf(id, CALLBACKS_DELIVERY_ID_CAP, "%s.%u.%u", base_id_text(run, run_id),
-                   entry->attempt, entry->place % 100);
+    (void)snprintf(id, CALLBACKS_DELIVERY_ID_CAP, "%s.%u.%u", ULID_TEXT(run), entry->attempt,
+                   entry->place % 100);
     return map_get(&c->ids, str_of(id));
 }
 

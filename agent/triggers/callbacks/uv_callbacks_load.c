@@ -123,22 +123,19 @@ static void add_receivers_to_outbox(struct callbacks *c, const struct run *run,
 
 void callbacks_count_dropped(struct node *n, const struct run *run, uint16_t before)
 {
-    char id[ULID_TEXT_CAP];
-
     for (uint16_t i = before; i < run->outbox.dropped; i++) {
         n->callbacks->dropped_total++;
         callbacks_note_loss(n->callbacks, run->job, run->id, sys_wall_us());
     }
     if (before < run->outbox.dropped) {
         log_error("run %s has ended too often while its call-backs waited: the oldest are dropped",
-                  base_id_text(run->id, id));
+                  ULID_TEXT(run->id));
     }
 }
 
 static void drop_entry_without_receiver(struct callbacks *c, const struct run *run,
                                         const struct run_outbox_entry *entry)
 {
-    char id[ULID_TEXT_CAP];
     unsigned hidden = 0;
 
     c->dropped_total++;
@@ -147,7 +144,7 @@ static void drop_entry_without_receiver(struct callbacks *c, const struct run *r
     if (log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
         log_error(
             "a call-back of run %s is dropped: the run's job document is gone, or cannot be read",
-            base_id_text(run->id, id));
+            ULID_TEXT(run->id));
     }
 }
 
@@ -259,7 +256,7 @@ static void request_run_document(void *arg)
 {
     struct reading *x = arg;
 
-    base_asked(job_store_get_run(x->c->node->store, scope_of(x), x->id, on_document_read, x));
+    job_store_get_run(x->c->node->store, scope_of(x), x->id, on_document_read, x);
 }
 
 static void on_record_read(void *arg, int status, const struct run *run, const struct job *spec)
@@ -290,7 +287,7 @@ static void on_document_read(void *arg, int status, const struct run *run, const
                   status == -EBADMSG ? "" : "; trying again");
     }
     if (status == -EBADMSG) { /* corrupt: read only the record, and mark its entries as failed */
-        base_asked(job_store_get_record(c->node->store, scope_of(x), x->id, on_record_read, x));
+        job_store_get_record(c->node->store, scope_of(x), x->id, on_record_read, x);
     } else {
         scope_timer_start(scope_of(x), &x->again, READ_AGAIN_MS, 0, request_run_document, x);
     }

@@ -74,7 +74,7 @@ static void report_loss(const struct callbacks_loss *loss, const struct problem_
 {
     char id[ULID_TEXT_CAP];
     const struct problem p = { PROBLEM_CALLBACK_GIVEN_UP, .subject = str_of(loss->job),
-                               .id = str_of(base_id_text(loss->run, id)), .at_us = loss->at_us };
+                               .id = str_of(ulid_format(loss->run, id)), .at_us = loss->at_us };
 
     problem_report(sink, p, "%s has call-backs that were given up, the latest of run %s",
                    loss->job[0] != '\0' ? loss->job : "a one-off run", id);

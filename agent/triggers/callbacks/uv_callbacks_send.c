@@ -389,8 +389,7 @@ static void on_record_read(void *arg, int status, const struct run *run, const s
     if (run->attempt == f->d->entry.attempt) {
         build_request_body(f);
     } else { /* a user has retried the run since */
-        base_asked(
-            job_store_attempts(f->c->node->store, scope_of(f), run->id, on_attempts_read, f));
+        job_store_attempts(f->c->node->store, scope_of(f), run->id, on_attempts_read, f);
     }
 }
 
@@ -422,7 +421,7 @@ static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
     } else {
         (void)str_copy(f->to.url, sizeof f->to.url, str_of(d->url));
     }
-    base_asked(job_store_get_record(c->node->store, scope_of(f), d->run, on_record_read, f));
+    job_store_get_record(c->node->store, scope_of(f), d->run, on_record_read, f);
 }
 
 /* Has the delivery's receiver answered 410 for this revision of the job, or for a later one? */

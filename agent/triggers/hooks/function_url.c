@@ -348,8 +348,8 @@ int trigger_url_hash_credentials(const struct trigger_url_args *a, struct buf *o
         const struct http1_header *h = &a->req->headers[i];
         const bool counts = is_credential_header(a, lowercase_text(h->name, &line));
         (void)buf_addf(&line, ":%.*s", STR_ARG(h->value));
-        if (counts && digest_of(DIGEST_SHA256, line.data, line.len, &credentials[len++]) != 0) {
-            return -ENOMEM;
+        if (counts) {
+            digest_of(DIGEST_SHA256, line.data, line.len, &credentials[len++]);
         }
     }
     qsort(credentials, len, sizeof credentials[0], compare_digests);

@@ -22,7 +22,7 @@ struct str triggers_make_delivery_key(char dst[JOB_STORE_KEY_MAX + 1], const cha
     char hex[DIGEST_TEXT_CAP];
     struct digest d;
 
-    INSIST(digest_of(DIGEST_SHA256, id.p, id.n, &d) == 0);
+    digest_of(DIGEST_SHA256, id.p, id.n, &d);
     digest_hex(&d, hex);
     (void)snprintf(dst, JOB_STORE_KEY_MAX + 1, "%s:%.*s:%s:%.32s", kind, STR_ARG(job), name, hex);
     return str_of(dst);
@@ -63,11 +63,10 @@ static void on_run_submitted(void *arg, const struct answer_error *error, const 
     struct arrival *a = arg;
     struct query *q = a->query;
     struct node *n = q->node;
-    char id[ULID_TEXT_CAP];
 
     if (error == NULL && replayed && run_has_ended_unsuccessfully(run) && !a->automatic &&
         a->runs < RUNS_MAX) {
-        (void)buf_addf(&a->known, "\n%s", base_id_text(run->id, id));
+        (void)buf_addf(&a->known, "\n%s", ULID_TEXT(run->id));
         submit_run(a);
         return;
     }

@@ -83,7 +83,6 @@ static void on_payload_read(void *arg)
 {
     struct deliveries_adopting *a = arg;
     struct payload_job *job = a->job;
-    char id[ULID_TEXT_CAP];
 
     if (job->rc == 0) {
         job->delivery->row.body = buf_str(&job->bytes);
@@ -93,7 +92,7 @@ static void on_payload_read(void *arg)
     } else if (base_may_warn(a->node)) {
         log_warn(
             "the web hook delivery of run %s is not listed on this node, because its payload cannot be read: %s",
-            base_id_text(job->id, id), err_name(job->rc));
+            ULID_TEXT(job->id), err_name(job->rc));
     }
     a->job = scope_free(job);
     read_next_run(a);
@@ -105,13 +104,12 @@ static struct delivery *delivery_parse(const struct run *run, const char *text, 
 {
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_JSON struct json_doc *headers = NULL;
-    char id[ULID_TEXT_CAP];
 
     if (json_parse(text, strlen(text), NULL, &doc, NULL) != 0) {
         return NULL;
     }
     const struct json *o = json_root(doc);
-    struct delivery_row row = { .id = str_of(base_id_text(run->id, id)),
+    struct delivery_row row = { .id = str_of(ULID_TEXT(run->id)),
                                 .job = str_of(run->job),
                                 .hook = str_of(json_text(o, "hook")),
                                 .sender = str_of(json_text(o, "from")),
@@ -160,7 +158,7 @@ static void read_next_run(struct deliveries_adopting *a)
         (void)scope_end(scope_of(a));
         return;
     }
-    base_asked(job_store_get_run(a->node->store, scope_of(a), a->ids[--a->len], on_run_read, a));
+    job_store_get_run(a->node->store, scope_of(a), a->ids[--a->len], on_run_read, a);
 }
 
 void triggers_log_delivery_of_adopted_run(struct node *n, const struct run *run)

@@ -126,12 +126,11 @@ static void on_event_run_submitted(void *arg, const struct answer_error *error,
                                    const struct run *run, bool replayed)
 {
     struct events *x = arg;
-    char id[ULID_TEXT_CAP];
 
     if (error == NULL) {
         x->stored++;
         json_w_obj(&x->w);
-        json_kv_cstr(&x->w, "id", base_id_text(run->id, id));
+        json_kv_cstr(&x->w, "id", ULID_TEXT(run->id));
         json_kv_cstr(&x->w, "job", run->job);
         json_kv_bool(&x->w, "replayed", replayed);
         json_w_end(&x->w);

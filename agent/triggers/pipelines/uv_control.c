@@ -347,7 +347,7 @@ void pipelines_serve_command(struct node *n, struct query *q, struct str from, s
         runs_retry(n, &c->caller, c->run, c->current, on_step_changed, x);
         break;
     case PIPELINES_REOPEN_STEP:
-        base_asked(job_store_get_record(n->store, scope_of(x), c->run, reopen_outbox_entries, x));
+        job_store_get_record(n->store, scope_of(x), c->run, reopen_outbox_entries, x);
         break;
     case PIPELINES_CANCEL_SUBMITTED:
         find_child_runs_to_cancel(x);

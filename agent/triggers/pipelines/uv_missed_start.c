@@ -95,7 +95,7 @@ static void note_expected_job(void *arg, struct trigger_entry *job, const char *
 
     if (job->created_us < x->view->root->created_us && job->set->after_len == 1 &&
         pipeline_find_newest_step(x->view, job->name) == NULL) {
-        base_asked(buf_add(&x->expected, job->name, RUN_JOB_CAP));
+        INSIST(buf_add(&x->expected, job->name, RUN_JOB_CAP) == 0);
     }
 }
 

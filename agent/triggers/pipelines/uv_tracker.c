@@ -298,11 +298,10 @@ static void end_pipeline(struct tracker *t)
 {
     struct pipelines_command reopen = { .verb = PIPELINES_REOPEN_STEP };
     const struct run *prior = pipelines_find_missed_start(t->node, t->view, &reopen.follower);
-    char id[ULID_TEXT_CAP];
 
     if (prior != NULL && ++t->missed_starts == MISSED_STARTS_MAX) {
         log_warn("pipeline %s: a step after '%s' is due, but has not started in %d tries",
-                 base_id_text(t->root, id), prior->job, MISSED_STARTS_MAX);
+                 ULID_TEXT(t->root), prior->job, MISSED_STARTS_MAX);
     }
     /* A pipeline never succeeds without a due step. It keeps trying until a user cancels it. */
     if (prior != NULL &&

@@ -126,8 +126,7 @@ static void on_stored_steps_read(void *arg, int status, const struct run *runs, 
 
 static void read_stored_steps(struct reading *x)
 {
-    base_asked(
-        job_store_read_steps(x->node->store, scope_of(x), x->view.id, on_stored_steps_read, x));
+    job_store_read_steps(x->node->store, scope_of(x), x->view.id, on_stored_steps_read, x);
 }
 
 static void free_pipeline_view(void *p)
@@ -190,5 +189,5 @@ void pipelines_serve_steps(struct node *n, struct query *q, struct str from, str
     }
     struct serving *x = scope_alloc(scope_of(q), sizeof *x, NULL);
     *x = (struct serving){ q, json_count(json_root(doc), "first") };
-    base_asked(job_store_read_steps(n->store, scope_of(q), q->id, send_page_of_steps, x));
+    job_store_read_steps(n->store, scope_of(q), q->id, send_page_of_steps, x);
 }

@@ -68,7 +68,6 @@ static struct sensor_firing *create_firing(struct trigger_sensor_firings *all,
 {
     struct node *n = all->node;
     struct sensor_firing *f = scope_open(&n->scope, sizeof *f + m->topic.n + m->payload.n, NULL);
-    char id[ULID_TEXT_CAP];
 
     f->all = all;
     f->created_us = m->created_us;
@@ -77,7 +76,7 @@ static struct sensor_firing *create_firing(struct trigger_sensor_firings *all,
     (void)str_copy(f->job, sizeof f->job, m->job);
     (void)str_copy(f->sensor, sizeof f->sensor, m->sensor);
     (void)snprintf(f->key, sizeof f->key, "sensor:%s",
-                   base_id_text(runs_new_id(n, f->missed.first_us), id));
+                   ULID_TEXT(runs_new_id(n, f->missed.first_us)));
     if (m->crossing != 0) {
         (void)snprintf(f->key, sizeof f->key, "sensor:%llx", (unsigned long long)m->crossing);
     }

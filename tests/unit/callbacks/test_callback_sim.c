@@ -41,10 +41,9 @@ static void begin_cluster(uint32_t nodes, const char *document, int status)
 
 static void assert_heard(size_t nth, struct ulid run, const char *suffix)
 {
-    char id[ULID_TEXT_CAP];
     char expected[64];
 
-    (void)snprintf(expected, sizeof expected, "%s%s", base_id_text(run, id), suffix);
+    (void)snprintf(expected, sizeof expected, "%s%s", ULID_TEXT(run), suffix);
     assert_string_equal(receiver.ids[nth], expected);
 }
 

@@ -60,9 +60,7 @@ static void await_success(struct ulid id, unsigned starts)
 
 static bool has_payload(struct ulid id)
 {
-    char name[ULID_TEXT_CAP];
-
-    return faccessat(virtual_hosts[0].node->dirs.spool, base_id_text(id, name), F_OK, 0) == 0;
+    return faccessat(virtual_hosts[0].node->dirs.spool, ULID_TEXT(id), F_OK, 0) == 0;
 }
 
 SCENARIO(a_submit_does_not_wait_for_all_outputs_that_refill_its_replica_node)
@@ -91,8 +89,8 @@ SCENARIO(a_payload_that_a_crash_has_left_without_a_record_is_removed)
     await_success(ended, 1);
     const struct ulid running = accept_large_payload();
     const struct ulid stray = ulid_plus(running, 1000);
-    assert_int_equal(files_write(virtual_hosts[0].node->dirs.spool, base_id_text(stray, name),
-                                 zeros, sizeof zeros),
+    assert_int_equal(files_write(virtual_hosts[0].node->dirs.spool, ulid_format(stray, name), zeros,
+                                 sizeof zeros),
                      0);
     virtual_node_kill(&virtual_hosts[0], false);
     SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[0]));

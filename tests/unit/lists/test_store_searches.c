@@ -57,7 +57,7 @@ static void start_count(struct fixture *f, struct scope *scope, const char *job,
     filter.limit = 1;
     filter.counts = true;
     assert_int_equal(run_filter_set(&filter, "job", str_of(job), 0, NULL), 0);
-    assert_int_equal(job_store_find(f->s, scope, &filter, NULL, keep_found, f), 0);
+    job_store_find(f->s, scope, &filter, NULL, keep_found, f);
 }
 
 static void start_long_search(struct fixture *f, struct scope *scope)
@@ -76,7 +76,7 @@ TEST(reads_and_short_lists_pass_a_long_search)
     atomic_store(&is_searcher_held, true);
     start_count(f, NULL, "o*", (struct run_filter){ 0 });
     start_count(f, NULL, "new", (struct run_filter){ 0 });
-    assert_int_equal(job_store_get_run(f->s, NULL, run.id, on_run, f), 0);
+    job_store_get_run(f->s, NULL, run.id, on_run, f);
     await(f, 2);
     assert_true(f->has_run);
     assert_int_equal(counts[RUN_QUEUED], 1);
@@ -171,7 +171,7 @@ TEST(counts_from_the_counters_equal_those_of_a_scan)
             r.batch_len = r.batch_index = 1;
         }
         ids[i] = r.id;
-        assert_int_equal(job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f), 0);
+        job_store_accept_run(f->s, NULL, &r, NULL, STR(""), on_accept, f);
     }
     await(f, RUNS);
     for (size_t i = 0; i < ARRAY_LEN(bounds) * ARRAY_LEN(bounds); i++) {

@@ -102,8 +102,7 @@ static void assert_all_arbiters_have_keys(void)
         get_arbiters(&keys[i], now);
         for (size_t a = 0; a < RUNS_ARBITERS; a++) {
             struct node *n = virtual_hosts[script_host_of(now[a])].node;
-            base_asked(
-                job_store_claim(n->store, &n->scope, str_of(keys[i].stored), &look, on_looked, &x));
+            job_store_claim(n->store, &n->scope, str_of(keys[i].stored), &look, on_looked, &x);
         }
     }
     SCRIPT_AWAIT(x.pending == 0);
@@ -225,8 +224,7 @@ SCENARIO(new_tombstones_move_at_the_next_change_although_their_arbiters_stay)
         for (size_t a = runs_get_key_arbiters(virtual_hosts[1].node, str_of(id), arbiters);
              a-- > 0;) {
             struct node *n = virtual_hosts[script_host_of(arbiters[a])].node;
-            base_asked(
-                job_store_get_tombstone(n->store, &n->scope, keys[i].run, on_tombstone_read, &x));
+            job_store_get_tombstone(n->store, &n->scope, keys[i].run, on_tombstone_read, &x);
         }
     }
     SCRIPT_AWAIT(x.pending == 0);

@@ -109,7 +109,7 @@ static void plant_replica(size_t host, const struct run *run)
     v = (struct job_replica){ .run = *run, .record = buf_str(&text), .full = true };
     v.spec = STR("{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"]}");
     is_done = false;
-    base_asked(job_store_replicate(n->store, &n->scope, &v, 1, on_stored, NULL));
+    job_store_replicate(n->store, &n->scope, &v, 1, on_stored, NULL);
     SCRIPT_AWAIT(is_done);
 }
 
