@@ -145,23 +145,19 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
         r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
     const uint64_t memory = r->memory_bytes != 0 ? r->memory_bytes : l->memory_bytes;
     const uint64_t files = files_to_blame(l, end, r, memory);
-    char limit[24];
-    char part[24];
 
     if (files != 0) {
         (void)snprintf(dst, ERR_TEXT_MAX,
                        "used more memory than its limit (%s), %s of it files that it wrote: "
                        "\"disk\": \"%" PRIu64 "GiB\" puts them on disk%s",
-                       str_fmt_size(limit, sizeof limit, memory),
-                       str_fmt_size(part, sizeof part, files), (end->in_memory_max >> 30) + 1,
+                       STR_SIZE_TEXT(memory), STR_SIZE_TEXT(files), (end->in_memory_max >> 30) + 1,
                        end->job_learns_disk ? "; the job's next runs get a disk without that" : "");
         r->files_killed = true;
         r->detail = dst;
     } else if (failed && l->on_disk && (r->usage.hits & RUN_HIT_FILES) == 0 &&
                is_full(r->usage.counts[RUN_DISK_PEAK_BYTES], l->disk_bytes)) {
         r->usage.hits |= RUN_HIT_DISK;
-        (void)snprintf(dst, ERR_TEXT_MAX, "its disk was full (%s)",
-                       str_fmt_size(limit, sizeof limit, l->disk_bytes));
+        (void)snprintf(dst, ERR_TEXT_MAX, "its disk was full (%s)", STR_SIZE_TEXT(l->disk_bytes));
         r->detail = dst;
     }
 }
@@ -170,7 +166,6 @@ bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
                             char dst[ERR_TEXT_MAX])
 {
     const uint64_t peak = r->usage.counts[RUN_DISK_PEAK_BYTES];
-    char size[24];
 
     if (r->reason != RUN_REASON_EXIT && r->reason != RUN_REASON_SIGNAL &&
         r->reason != RUN_REASON_TIMEOUT && r->reason != RUN_REASON_QUOTA) {
@@ -188,7 +183,7 @@ bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
         r->exit_code = -1;
         (void)snprintf(dst, ERR_TEXT_MAX,
                        "it exited with 0, but its disk was full (%s), so files may be incomplete",
-                       str_fmt_size(size, sizeof size, l->disk_bytes));
+                       STR_SIZE_TEXT(l->disk_bytes));
         r->detail = dst;
     }
     return true;

@@ -47,7 +47,6 @@ bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job
     const uint64_t delayed_us = r->usage.counts[RUN_DELAYED_US];
     const bool is_disk = r->usage.counts[RUN_DISK_DELAYED_US] > delayed_us / 2;
     char before[RUN_DETAIL_CAP];
-    char delay[32];
 
     if (r->reason != RUN_REASON_TIMEOUT || delayed_us < NOTICEABLE_US ||
         delayed_us < run->limits.timeout_ms * 1000 / 4) {
@@ -64,8 +63,7 @@ bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job
         r->uncharged = true;
     }
     (void)snprintf(dst, ERR_TEXT_MAX, "%s; it waited about %s for a %s, because of %s", before,
-                   str_fmt_duration(delay, sizeof delay, delayed_us),
-                   is_disk ? "disk" : "processor", cause);
+                   STR_DURATION_TEXT(delayed_us), is_disk ? "disk" : "processor", cause);
     r->detail = dst;
     return is_disk;
 }

@@ -55,14 +55,13 @@ void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt)
 void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text)
 {
     struct node *n = arg;
-    char id[ULID_TEXT_CAP];
 
     if (n->executor->removing > 0) {
         n->executor->removing--;
     }
     if (rc != 0 && rc != -ENOENT && rc != -EBUSY) {
-        ulid_format(run, id);
-        log_warn("the directory of run %s, attempt %u, was not removed: %s", id, attempt, text);
+        log_warn("the directory of run %s, attempt %u, was not removed: %s", ULID_TEXT(run),
+                 attempt, text);
     }
     executor_removals_tick(n);
     if (!executor_is_removing(n)) {

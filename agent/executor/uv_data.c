@@ -222,7 +222,6 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
                             (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
     const bool is_logged = r->usage.hits == 0 && reports_no_space;
     const struct needs *needs = a->doc != NULL ? a->doc->job->needs : NULL;
-    char size[24];
 
     if (!has_failed || needs == NULL || fullest.mount >= needs->mounts_len) {
         return false;
@@ -238,7 +237,7 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
     (void)snprintf(
         detail, ERR_TEXT_MAX,
         "its cache '%s' (%s) was %s and has been emptied; a larger \"size\" lasts longer",
-        cache->name, str_fmt_size(size, sizeof size, cache->cache_bytes),
+        cache->name, STR_SIZE_TEXT(cache->cache_bytes),
         was_full ? "full" : "nearly full, which may be why the job keeps failing,");
     r->detail = detail;
     return true;

@@ -333,10 +333,8 @@ static void on_unpacked(void *arg, const struct digest *diff_id, int rc, const c
 
 static void on_layer_removed(void *arg, const struct digest *diff_id, int rc, const char *text)
 {
-    char d[DIGEST_TEXT_CAP];
-
     if (rc != 0 && rc != -EBUSY && rc != -ENOENT) {
-        log_warn("layer %s was not removed: %s", digest_format(diff_id, d), text);
+        log_warn("layer %s was not removed: %s", DIGEST_TEXT(diff_id), text);
     }
 }
 

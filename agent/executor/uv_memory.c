@@ -201,22 +201,19 @@ void executor_kill_grown(struct node *n, const char *prefix)
 static void explain(const struct attempt *a, const struct executor_memory_end *end,
                     struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX])
 {
-    char size[24];
-
     if (r->reason == RUN_REASON_OOM && end->out_of_room) {
         (void)snprintf(detail, ERR_TEXT_MAX,
                        "its %s ran out of memory, and this run was furthest above its %s (%s)",
                        a->over_quota ? "quota" : "node", a->over_quota ? "limit" : "reservation",
-                       str_fmt_size(size, sizeof size,
-                                    a->over_quota ? a->run.limits.memory_bytes
-                                                  : capacity_reserve_of(&a->run.limits)));
+                       STR_SIZE_TEXT(a->over_quota ? a->run.limits.memory_bytes
+                                                   : capacity_reserve_of(&a->run.limits)));
         r->detail = detail;
     } else if (executor_memory_heap_was_full(log_end)) {
         (void)snprintf(detail, ERR_TEXT_MAX,
                        "its heap was full. The job has no \"memory\", so its runtime saw a limit "
                        "of %s: set \"memory\" to more, or raise the heap's share of it (-Xmx, "
                        "--max-old-space-size)",
-                       str_fmt_size(size, sizeof size, end->ceiling_bytes));
+                       STR_SIZE_TEXT(end->ceiling_bytes));
         r->detail = detail;
     }
 }

@@ -229,7 +229,6 @@ static void give_up_file(struct attempt *a)
     struct run *r = &a->run;
     const bool is_stdout = a->report.putting == SANDBOX_PART_STDOUT;
     uint64_t *bytes = is_stdout ? &r->output_bytes : &r->files_bytes;
-    char size[24];
 
     a->report.sent[a->report.putting] = true;
     if (!is_stdout && a->report.putting != OUTPUT_RESULTS) {
@@ -241,8 +240,7 @@ static void give_up_file(struct attempt *a)
         r->reason = RUN_REASON_OUTPUT;
         (void)snprintf(r->detail, sizeof r->detail,
                        "the disk of node %s has no room for the run's %s (%s)", a->owner,
-                       is_stdout ? "output" : "result files",
-                       str_fmt_size(size, sizeof size, *bytes));
+                       is_stdout ? "output" : "result files", STR_SIZE_TEXT(*bytes));
     }
     *bytes = 0;
     r->output_truncated = r->output_truncated || is_stdout;

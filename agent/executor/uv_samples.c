@@ -200,10 +200,7 @@ void executor_samples(struct node *n, struct ulid run, uint32_t attempt, answer_
 
 void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NAME_CAP])
 {
-    char text[ULID_TEXT_CAP];
-
-    ulid_format(id, text);
-    (void)snprintf(dst, SAMPLES_NAME_CAP, "%s.%u", text, attempt);
+    (void)snprintf(dst, SAMPLES_NAME_CAP, "%s.%u", ULID_TEXT(id), attempt);
 }
 
 /* A samples file. A pool thread writes it, so that a busy disk does not block the loop. */

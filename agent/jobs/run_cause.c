@@ -46,12 +46,9 @@ static void write_refusal(struct json_w *w, const struct run_cause *c, size_t de
 
 static void write_inputs(struct json_w *w, const struct run_inputs *inputs)
 {
-    char id[ULID_TEXT_CAP];
-
     json_kv_arr(w, "inputs");
     for (size_t i = 0; i < inputs->len; i++) {
-        ulid_format(inputs->runs[i], id);
-        json_w_cstr(w, id);
+        json_w_cstr(w, ULID_TEXT(inputs->runs[i]));
     }
     json_w_end(w);
     if (inputs->retries != 0) {

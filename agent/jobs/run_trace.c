@@ -89,10 +89,9 @@ void run_trace_of(const struct run *r, struct run_trace *ret)
  * run's id contains the time and the node. */
 int run_trace_own_id(const struct run *r, char ret_hex[RUN_TRACE_ID_CAP])
 {
-    char id[ULID_TEXT_CAP];
     struct digest d;
 
-    ulid_format(run_get_pipeline(r), id);
+    const char *id = ULID_TEXT(run_get_pipeline(r));
     digest_of(DIGEST_SHA256, id, strlen(id), &d);
     str_hex(ret_hex, d.b, TRACE_LEN / 2);
     return 0;

@@ -612,9 +612,7 @@ void sandbox_limits_default(const struct settings_sandbox *s, struct sandbox_lim
 
 void sandbox_dir_name(struct ulid run, uint32_t attempt, char dst[SANDBOX_DIR_CAP])
 {
-    char id[ULID_TEXT_CAP];
-    ulid_format(run, id);
-    memcpy(dst, id, ULID_TEXT_LEN);
+    memcpy(dst, ULID_TEXT(run), ULID_TEXT_LEN);
     size_t at = ULID_TEXT_LEN;
     dst[at++] = '.';
     char digits[12];

@@ -294,8 +294,7 @@ static void read_schedule_expression(struct trigger_doc *d, const struct schedul
         (void)snprintf(every, sizeof every, "@every %llus", (unsigned long long)(ms / 1000));
         text = str_of(every);
     } else if (s->start_us != 0) {
-        char at[TIME_TEXT_CAP];
-        (void)snprintf(every, sizeof every, "@at %s", time_format(s->start_us, at));
+        (void)snprintf(every, sizeof every, "@at %s", TIME_TEXT(s->start_us));
         text = str_of(every);
         s->start_us = 0;
     } else {

@@ -36,8 +36,6 @@ int trigger_parse_duration_field(const struct json *v, const char *name, uint64_
     struct str s;
     double d;
     uint64_t ms = 0;
-    char low[32];
-    char high[32];
 
     if (json_real(v, &d)) {
         ms = d >= 0 && d < 1e12 ? (uint64_t)llround(d * 1e3) : UINT64_MAX;
@@ -48,9 +46,8 @@ int trigger_parse_duration_field(const struct json *v, const char *name, uint64_
                        STR_ARG(str_slice(s, 0, 60)));
     }
     if (ms < min_ms || ms > max_ms) {
-        return err_say(e, -EINVAL, "%s must be %s to %s", name,
-                       str_fmt_duration(low, sizeof low, min_ms * 1000),
-                       str_fmt_duration(high, sizeof high, max_ms * 1000));
+        return err_say(e, -EINVAL, "%s must be %s to %s", name, STR_DURATION_TEXT(min_ms * 1000),
+                       STR_DURATION_TEXT(max_ms * 1000));
     }
     *ret_ms = ms;
     return 0;

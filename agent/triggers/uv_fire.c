@@ -64,7 +64,6 @@ static int write_backfill_times(const struct triggers_one *t, struct str from, s
 {
     const int64_t now_us = sys_wall_us();
     const struct trigger_zone *zone = NULL;
-    char text[TIME_TEXT_CAP];
     int64_t at_us = 0;
     int64_t to_us = 0;
     size_t count = 0;
@@ -85,9 +84,9 @@ static int write_backfill_times(const struct triggers_one *t, struct str from, s
         if (++count > BACKFILL_TIMES_MAX) {
             return err_say(e, -EINVAL,
                            "the range covers more than %d scheduled times: end it before %s",
-                           BACKFILL_TIMES_MAX, time_format(at_us, text));
+                           BACKFILL_TIMES_MAX, TIME_TEXT(at_us));
         }
-        json_w_cstr(&w, time_format(at_us, text));
+        json_w_cstr(&w, TIME_TEXT(at_us));
     }
     json_w_end(&w);
     json_w_end(&w);

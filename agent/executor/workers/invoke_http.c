@@ -168,7 +168,6 @@ int invoke_request_head(const struct run *run, const struct job *job, int64_t no
 {
     AUTO_BUF struct buf variables = BUF_INIT(SIZE_MAX / 2);
     struct run_trace trace;
-    char time[TIME_TEXT_CAP];
 
     if (spec_context(run, job, &variables) != 0) {
         return -EINVAL;
@@ -181,7 +180,7 @@ int invoke_request_head(const struct run *run, const struct job *job, int64_t no
                    job->worker.port, run->payload_bytes);
     if (run->limits.timeout_ms != 0) {
         (void)buf_addf(out, "X-Agent-Deadline: %s\r\n",
-                       time_format(now_us + (int64_t)run->limits.timeout_ms * 1000, time));
+                       TIME_TEXT(now_us + (int64_t)run->limits.timeout_ms * 1000));
     }
     run_trace_of(run, &trace);
     if (trace.parent[0] != '\0') {

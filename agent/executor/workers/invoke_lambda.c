@@ -92,10 +92,7 @@ static void w_log_group(const struct invoke_lambda_args *a, struct buf *out)
 
 static void w_log_stream(const struct invoke_lambda_args *a, struct buf *out)
 {
-    char id[ULID_TEXT_CAP];
-
-    ulid_format(a->run->id, id);
-    (void)buf_adds(out, id);
+    (void)buf_adds(out, ULID_TEXT(a->run->id));
 }
 
 static void w_request_id(const struct invoke_lambda_args *a, struct buf *out)

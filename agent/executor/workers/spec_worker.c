@@ -11,7 +11,6 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
                     struct str devices, struct digest *ret)
 {
     AUTO_BUF struct buf text = BUF_INIT(2 * JOB_TEXT_MAX);
-    char image[DIGEST_TEXT_CAP];
     struct job words = *job;
 
     /* Hash the job document without the fields that a call may override for one run, and without
@@ -26,7 +25,7 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     words.rate = words.rate_per_key = (struct job_rate){ 0 };
     job_to_text(&words, &text);
     (void)buf_addf(&text, " %" PRIu32 " %s %" PRIu64 " %s %.*s", run->revision,
-                   digest_format(&run->image_digest, image), secrets,
+                   DIGEST_TEXT(&run->image_digest), secrets,
                    job->worker.per_key ? run->profile : "", STR_ARG(devices));
     digest_of(DIGEST_SHA256, text.data, text.len, ret);
     return buf_error(&text);
@@ -106,10 +105,7 @@ static void lambda_env(const struct spec_input *in, const struct image_strv *arg
 
 void spec_worker_env(const struct spec_input *in, const struct image_strv *argv, struct buf *out)
 {
-    char id[ULID_TEXT_CAP];
-
-    ulid_format(in->run->id, id);
-    (void)buf_addf(out, "AGENT_WORKER_ID=%s%c", id, '\0');
+    (void)buf_addf(out, "AGENT_WORKER_ID=%s%c", ULID_TEXT(in->run->id), '\0');
     add_python_unbuffered(in, out);
     if (in->job->worker.speaks == JOB_SPEAKS_HTTP) {
         (void)buf_addf(out, "PORT=%" PRIu32 "%c", in->job->worker.port, '\0');

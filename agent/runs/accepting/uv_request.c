@@ -314,9 +314,7 @@ enum answer_code runs_check_trigger_admission(struct node *n, enum run_trigger t
 
 static void answer_submit_request(struct request *r, const struct job_effect *fx)
 {
-    char id[ULID_TEXT_CAP];
-
-    ulid_format(r->id, id);
+    const char *id = ULID_TEXT(r->id);
     if (fx->status == 0) {
         struct run reported = *fx->run;
         /* the run keeps its idempotency key, so request_end() must not release it */

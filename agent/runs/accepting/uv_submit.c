@@ -49,7 +49,6 @@ static void enqueue_run(struct request *r)
 {
     struct node *n = r->node;
     struct job_event ev = { .type = JOB_EV_SUBMIT, .run = &r->run, .token = r->token };
-    char key[ULID_TEXT_CAP];
 
     if (r->key[0] != '\0' && has_run_appeared(n, r->id)) {
         on_key_claimed(r, ANSWER_KEY_IN_FLIGHT, NULL);
@@ -58,8 +57,7 @@ static void enqueue_run(struct request *r)
     if (!request_check_queue_limits(r, r->run.job)) {
         return;
     }
-    ulid_format(r->id, key);
-    docs_put(&n->runs->docs, str_of(key), r->doc);
+    docs_put(&n->runs->docs, str_of(ULID_TEXT(r->id)), r->doc);
     INSIST(map_add(&n->runs->requests.submits, ulid_key(&r->id), r) == 0);
     runs_process_job_event(n, &ev); /* may free r */
 }

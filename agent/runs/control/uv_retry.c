@@ -144,9 +144,8 @@ static void on_replica_read(void *arg, int status, const struct run *run, const 
                             struct str payload)
 {
     struct request *r = arg;
-    char id[ULID_TEXT_CAP];
 
-    ulid_format(r->id, id);
+    const char *id = ULID_TEXT(r->id);
     if (status != 0) {
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", id);
     } else if (!run_is_ended(run)) {

@@ -154,7 +154,6 @@ static void explain_queued_run(struct node *n, const struct run *run, const stru
                                struct buf *out)
 {
     char why[RUN_DETAIL_CAP];
-    char when[TIME_TEXT_CAP];
     const enum run_waits waits = runs_explain_wait(n, run, why);
 
     if (why[0] != '\0') {
@@ -168,7 +167,7 @@ static void explain_queued_run(struct node *n, const struct run *run, const stru
     } else if (waits == RUN_WAITS_DELAY) {
         (void)snprintf(why, sizeof why, "%s %s",
                        run_is_put_off(run) ? "is put off until" : "is tried again at",
-                       time_format(run->retry_at_us, when));
+                       TIME_TEXT(run->retry_at_us));
         write_no_decision_response(out, "delay", why);
     } else if (spec != NULL && explain_wait_for_node(n, run, spec, why)) {
         write_no_decision_response(out, "absent", why);

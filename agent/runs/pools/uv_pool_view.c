@@ -45,8 +45,6 @@ static void describe_waiting_runs(const struct runs_scaling *s, const struct rou
 static void describe_failure(unsigned failure, enum fitness fitness, uint64_t timeout_ms,
                              struct buf *out)
 {
-    char time[TIME_CAP];
-
     if (failure == RUNS_ORDER_PROGRAM_FAILED) {
         (void)buf_adds(out, "the program has failed to order machines");
     } else if (failure == RUNS_ORDER_MACHINE_GONE) {
@@ -56,7 +54,7 @@ static void describe_failure(unsigned failure, enum fitness fitness, uint64_t ti
         (void)buf_addf(out, "a new machine was unfit (%s)", reason != NULL ? reason : "unknown");
     } else {
         (void)buf_addf(out, "an ordered machine has not joined within %s",
-                       str_fmt_duration(time, sizeof time, timeout_ms * 1000));
+                       STR_DURATION_TEXT(timeout_ms * 1000));
     }
 }
 
@@ -67,7 +65,6 @@ static void describe_late_order(const struct node *n, const struct runs_pool *po
     const uint64_t now_ms = runs_pools_get_wall_ms();
     const uint64_t end_ms = runs_orders_get_pause_end_ms(&pool->orders, timeout_ms);
     const struct runs_order *late = runs_orders_find_late(&pool->orders, now_ms, timeout_ms);
-    char time[TIME_TEXT_CAP];
 
     if (late != NULL && late->has_failed) {
         (void)buf_addf(out, "the program has failed to order %u machine%s", late->machines,
@@ -77,8 +74,7 @@ static void describe_late_order(const struct node *n, const struct runs_pool *po
     describe_failure(late != NULL ? RUNS_ORDER_NOT_JOINED : pool->orders.failure,
                      (enum fitness)pool->orders.fitness, timeout_ms, out);
     if (end_ms > now_ms) {
-        (void)time_format((int64_t)end_ms * 1000, time);
-        (void)buf_addf(out, "; orders pause until %.19sZ", time);
+        (void)buf_addf(out, "; orders pause until %.19sZ", TIME_TEXT((int64_t)end_ms * 1000));
     }
 }
 

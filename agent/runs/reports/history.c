@@ -80,10 +80,8 @@ int history_day_read(struct str row, struct history_day *ret)
 
 struct str history_format_day_key(const char *node, int64_t day, char dst[HISTORY_KEY_CAP])
 {
-    char when[TIME_TEXT_CAP];
-
     (void)snprintf(dst, HISTORY_KEY_CAP, "%.*s/%.*s", RUN_NODE_CAP - 1, node, DAY_TEXT_LEN,
-                   time_format(day * HISTORY_QUARTERS * QUARTER_US, when));
+                   TIME_TEXT(day * HISTORY_QUARTERS * QUARTER_US));
     return str_of(dst);
 }
 

@@ -27,13 +27,12 @@ static void report_run(struct listing *l, struct ulid id)
 {
     const struct run *run = &l->run;
     const int64_t long_us = LONG_S * INT64_C(1000000);
-    char text[ULID_TEXT_CAP];
 
     if (!job_core_run(get_run_queue(l->node), id, &l->run) || run->state != RUN_PREPARING ||
         l->sink->now_us - run->preparing_us < long_us || !add_job(l, run->job)) {
         return;
     }
-    ulid_format(id, text);
+    const char *text = ULID_TEXT(id);
     const struct problem p = { PROBLEM_RUN_PREPARING, .subject = str_of(run->job),
                                .id = str_of(text), .at_us = run->preparing_us + long_us };
     problem_report(l->sink, p,

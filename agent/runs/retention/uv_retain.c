@@ -203,12 +203,10 @@ void runs_note_result_read(struct node *n, struct ulid id)
 static void describe_overflow(const struct node *n, const struct job_store_overflow *o,
                               char dst[RUNS_OVERFLOW_TEXT_CAP])
 {
-    char size[24];
-
     (void)snprintf(
         dst, RUNS_OVERFLOW_TEXT_CAP, "%s refuses new %s%s%s, because %s of its disk are taken %s",
         n->settings.node.name, o->job[0] != '\0' ? "runs of '" : "one-off runs", o->job,
-        o->job[0] != '\0' ? "'" : "", str_fmt_size(size, sizeof size, o->bytes),
+        o->job[0] != '\0' ? "'" : "", STR_SIZE_TEXT(o->bytes),
         o->is_unfinished ? "by an unfinished batch or pipeline: cancel that, or free disk space"
                          : "by unread results: read or delete them, or wait up to an hour");
 }

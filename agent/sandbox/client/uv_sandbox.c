@@ -613,9 +613,8 @@ static int send_list(struct sandbox_client *c, enum sandbox_msg_type type, struc
 int sandbox_client_keep_layers(struct sandbox_client *c, const struct digest *diff_ids, size_t n)
 {
     AUTO_BUF struct buf text = BUF_INIT(SANDBOX_KEEP_MAX);
-    char line[DIGEST_TEXT_CAP];
     for (size_t i = 0; i < n; i++) {
-        (void)buf_addf(&text, "%s\n", digest_format(&diff_ids[i], line));
+        (void)buf_addf(&text, "%s\n", DIGEST_TEXT(&diff_ids[i]));
     }
     return buf_error(&text) != 0 ? buf_error(&text)
                                  : send_list(c, SANDBOX_MSG_KEEP_LAYERS, buf_str(&text));

@@ -47,7 +47,6 @@ static void write_in_place(int file)
  * succeed but the data would be lost. */
 static int allocate(int file, uint64_t size, uint64_t min_free_bytes, struct err *e)
 {
-    char text[24];
     write_in_place(file);
     const bool fits = size <= disk_budget_compute_room(sys_read_disk_budget(file, min_free_bytes));
     int rc = fits ? 0 : -ENOSPC;
@@ -56,8 +55,7 @@ static int allocate(int file, uint64_t size, uint64_t min_free_bytes, struct err
     }
     return rc == 0 ? 0
                    : err_set(e, rc == -EDQUOT || rc == -EFBIG ? -ENOSPC : rc,
-                             "cannot allocate %s on the node's disk",
-                             str_fmt_size(text, sizeof(text), size));
+                             "cannot allocate %s on the node's disk", STR_SIZE_TEXT(size));
 }
 
 int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner,

@@ -58,7 +58,6 @@ void sandbox_pump_give_up(struct pump *p, struct sandbox_result *r)
 {
     struct pump_stream *s = &p->out;
     struct err e = { 0 };
-    char size[24];
 
     if (s->error == 0) {
         return;
@@ -67,7 +66,7 @@ void sandbox_pump_give_up(struct pump *p, struct sandbox_result *r)
     const uint64_t disk_bytes = sys_read_disk_budget(s->file, 0).total_bytes;
     if (is_full) {
         (void)err_say(&e, s->error, "the node's disk has no room for the run's output, after %s",
-                      str_fmt_size(size, sizeof size, s->kept));
+                      STR_SIZE_TEXT(s->kept));
     } else {
         (void)err_set(&e, s->error, "the run's output could not be stored");
     }

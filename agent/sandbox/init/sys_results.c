@@ -88,7 +88,6 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
                                        .size = type == USTAR_FILE ? (uint64_t)st->st_size : 0,
                                        .mtime_s = st->st_mtime > 0 ? (uint64_t)st->st_mtime : 0 };
     struct buf AUTO_BUF head = BUF_INIT(4 * PATH_MAX);
-    char most[24];
 
     ustar_head(&entry, &head);
     if (buf_error(&head) < 0) {
@@ -99,8 +98,7 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
     }
     if (p->bytes + head.len + entry.size > p->bytes_max) {
         return err_say(p->e, -E2BIG, "left more than %s of files as results%s",
-                       str_fmt_size(most, sizeof(most), p->bytes_max),
-                       p->is_layer ? " (image.layer_bytes)" : "");
+                       STR_SIZE_TEXT(p->bytes_max), p->is_layer ? " (image.layer_bytes)" : "");
     }
     if (head.len + entry.size >
         disk_budget_compute_growth(sys_read_disk_budget(p->out, p->min_free_bytes), p->bytes)) {

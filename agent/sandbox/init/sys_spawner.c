@@ -65,7 +65,6 @@ static void spawner_report(const struct spawner *s, uint32_t kind, const struct 
 static int spawner_layer(struct spawner *s, const struct digest *id, unsigned *ret,
                          uint32_t *attached, struct err *e)
 {
-    char hex[DIGEST_TEXT_CAP];
     size_t oldest = 0;
     for (size_t i = 0; i < SLOT_LAYERS_MAX; i++) {
         if (digest_eq(&s->layer[i].id, id)) {
@@ -81,7 +80,7 @@ static int spawner_layer(struct spawner *s, const struct digest *id, unsigned *r
         (void)sandbox_mount_detach_layer((unsigned)oldest);
         s->layer[oldest].id = (struct digest){ .algo = DIGEST_NONE };
     }
-    int rc = sandbox_mount_attach_layer(s->box, digest_hex(id, hex), (unsigned)oldest, e);
+    int rc = sandbox_mount_attach_layer(s->box, DIGEST_HEX_TEXT(id), (unsigned)oldest, e);
     if (rc == 0) {
         s->layer[oldest].id = *id;
         s->layer[oldest].used = ++s->clock;

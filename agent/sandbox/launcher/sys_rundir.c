@@ -48,11 +48,10 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, 
                                 struct err *e)
 {
     struct stat st;
-    char id[ULID_TEXT_CAP];
     if (given >= 0) {
         return payload_take(given, ret_bytes, e);
     }
-    ulid_format(run, id);
+    const char *id = ULID_TEXT(run);
     AUTO_FD int fd =
         sys_open_beneath(l->spool, id, O_RDONLY | O_NONBLOCK, 0, SYS_NO_SYMLINKS | SYS_NO_XDEV);
     if (fd < 0 || fstat(fd, &st) < 0) {

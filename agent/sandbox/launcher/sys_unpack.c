@@ -375,13 +375,12 @@ static int prepare(struct unpack *u, struct err *e)
 {
     const struct settings_image *s = &u->l->settings->image;
     uint32_t id = (uint32_t)u->l->settings->sandbox.uid_base;
-    char hex[DIGEST_TEXT_CAP];
     const struct disk_budget disk =
         sys_read_disk_budget(u->l->layers, u->l->scan.settings->store.min_free_bytes);
     u->limits = (struct sandbox_unpack_limits){ .bytes = s->layer_bytes,
                                                 .entries = s->layer_entries,
                                                 .disk_bytes = disk_budget_compute_growth(disk, 0) };
-    snprintf(u->tmp, sizeof(u->tmp), SANDBOX_UNPACKING "%s", digest_hex(&u->diff_id, hex));
+    snprintf(u->tmp, sizeof(u->tmp), SANDBOX_UNPACKING "%s", DIGEST_HEX_TEXT(&u->diff_id));
     u->result = memfd_create("result", MFD_CLOEXEC);
     u->opaque = memfd_create("opaque", MFD_CLOEXEC);
     u->index = memfd_create("index", MFD_CLOEXEC);
@@ -424,9 +423,7 @@ static void mend(struct unpack *u)
 
 void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_CAP])
 {
-    char hex[DIGEST_TEXT_CAP];
-
-    (void)snprintf(dst, SANDBOX_INDEX_NAME_CAP, "%s.index", digest_hex(layer, hex));
+    (void)snprintf(dst, SANDBOX_INDEX_NAME_CAP, "%s.index", DIGEST_HEX_TEXT(layer));
 }
 
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,

@@ -34,10 +34,9 @@ static struct str read_row(const struct node *n, const char *job, const struct t
 static struct str find_finished_round(const struct node *n, const char *job,
                                       const struct trigger_after *a, struct ulid run)
 {
-    char id[ULID_TEXT_CAP];
     struct str round;
 
-    ulid_format(run, id);
+    const char *id = ULID_TEXT(run);
     for (size_t row = LAST; row <= PAST; row++) {
         for (struct str rest = read_row(n, job, a, row); str_split(&rest, ';', &round);) {
             if (memmem(round.p, round.n, id, ULID_TEXT_LEN) != NULL) {

@@ -245,15 +245,13 @@ static void describe_failure(struct triggers_fan_end *e, const struct trigger_af
 {
     const size_t row = (size_t)__builtin_ctz(trigger_round_list_failed_jobs(r, e->absent));
     const struct ulid run = r->ends[row][0].run;
-    char time[TIME_TEXT_CAP];
 
     e->inputs.len = 0;
     (void)snprintf(e->key, sizeof e->key, "after:%s:%u:%llu:failed", e->what.job, a->place,
                    (unsigned long long)r->number);
     if (ulid_is_zero(run)) {
         (void)snprintf(e->error, sizeof e->error, "'%s' has no run for %s: fire that time",
-                       trigger_after_get_job(a, row),
-                       time_format(e->pairing.times[row].at_us, time));
+                       trigger_after_get_job(a, row), TIME_TEXT(e->pairing.times[row].at_us));
     } else {
         (void)snprintf(e->error, sizeof e->error, "'%s' has not succeeded: retry its run %s",
                        trigger_after_get_job(a, row), ULID_TEXT(run));

@@ -66,7 +66,6 @@ static bool may_send_detail(const struct run *run)
 void trigger_chat_describe_run(struct buf *out, const struct run *run, const char *dashboard)
 {
     const bool is_failure = (BIT(run->state) & RUN_STATES_FAILED) != 0;
-    char id[ULID_TEXT_CAP];
 
     (void)buf_adds(out, run->job[0] != '\0' ? "Job " : "A one-off run");
     if (run->job[0] != '\0') {
@@ -85,7 +84,7 @@ void trigger_chat_describe_run(struct buf *out, const struct run *run, const cha
         (void)buf_adds(out, ": ");
         trigger_chat_quote_text(out, str_of(run->detail));
     }
-    ulid_format(run->id, id);
+    const char *id = ULID_TEXT(run->id);
     (void)buf_addf(out, ". See `agent inspect %s` or %s/#/runs/%s", id, dashboard, id);
     if (is_failure && run->job[0] != '\0') {
         (void)buf_addf(out, "\nIf it keeps failing, the next message comes in %d hours.",

@@ -19,12 +19,11 @@ enum { RUNS_MAX = 16 };
 struct str triggers_make_delivery_key(char dst[JOB_STORE_KEY_MAX + 1], const char *kind,
                                       struct str job, const char *name, struct str id)
 {
-    char hex[DIGEST_TEXT_CAP];
     struct digest d;
 
     digest_of(DIGEST_SHA256, id.p, id.n, &d);
-    digest_hex(&d, hex);
-    (void)snprintf(dst, JOB_STORE_KEY_MAX + 1, "%s:%.*s:%s:%.32s", kind, STR_ARG(job), name, hex);
+    (void)snprintf(dst, JOB_STORE_KEY_MAX + 1, "%s:%.*s:%s:%.32s", kind, STR_ARG(job), name,
+                   DIGEST_HEX_TEXT(&d));
     return str_of(dst);
 }
 

@@ -577,17 +577,16 @@ int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct s
 {
     const struct trigger_hook *h = hook_find(n, job, hook);
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
-    char id[ULID_TEXT_CAP];
     int64_t now = sys_wall_us();
 
     if (h == NULL) {
         return err_say(e, -ENOENT, "job '%.*s' has no hook '%.*s'", STR_ARG(job), STR_ARG(hook));
     }
     int rc = read_hook_secret(n, h, &secret, e);
-    ulid_format(runs_new_id(n, now), id);
-    rc = rc == 0 ? trigger_hook_sign(&h->rule, buf_str(&secret), str_of(id), now / 1000000, body,
-                                     ret_headers, e)
-                 : rc;
+    rc = rc == 0
+             ? trigger_hook_sign(&h->rule, buf_str(&secret), str_of(ULID_TEXT(runs_new_id(n, now))),
+                                 now / 1000000, body, ret_headers, e)
+             : rc;
     buf_wipe(&secret);
     return rc;
 }

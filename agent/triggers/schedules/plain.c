@@ -220,14 +220,13 @@ static bool rewrite_aws_rate(struct str s, struct buf *out)
 
 static bool rewrite_at_macro(struct str s, const struct trigger_zone *z, struct buf *out)
 {
-    char text[TIME_TEXT_CAP];
     int64_t us;
 
     if (time_parse(trigger_cron_trim_spaces(s), &us) == 0 ||
         !trigger_parse_time_in_zone(s, z, &us)) {
         return false;
     }
-    (void)buf_addf(out, "@at %s", time_format(us, text));
+    (void)buf_addf(out, "@at %s", TIME_TEXT(us));
     return true;
 }
 
