@@ -29,11 +29,11 @@ struct record {
     uint64_t count;
 };
 
-/* When a node first reported a run, and its end. */
+/* When a node first reported a run, and an end. Two owners' ends of a run have a sighting each. */
 struct sighting {
     struct ulid run;
     int64_t created_us, ended_us;
-    int64_t stored_end_us; /* that end's time in the record */
+    int64_t stored_end_us; /* that end's time in the record; 0: the run had not ended */
 };
 
 struct due_trigger due_triggers[DUE_TRIGGERS_MAX];
@@ -46,7 +46,7 @@ static struct model {
         int64_t from_us, to_us;
         bool lacks_image, is_split;
     } faults[FAULTS_MAX];
-    struct sighting sightings[RECORDS_MAX];
+    struct sighting sightings[3 * RECORDS_MAX];
     size_t firings_len, records_len, faults_len, sightings_len, violations;
     bool is_answered;
 } all;
@@ -270,19 +270,19 @@ static bool is_missed(const struct run *run)
 
 static struct sighting *find_or_add_sighting(const struct run *run)
 {
+    const int64_t stored_end_us = run_is_ended(run) ? run->ended_us : 0;
+    int64_t created_us = due_now_us();
     struct sighting *s = all.sightings;
 
-    while (s < all.sightings + all.sightings_len && !ulid_eq(s->run, run->id)) {
-        s++;
+    for (; s < all.sightings + all.sightings_len; s++) {
+        if (ulid_eq(s->run, run->id) && s->stored_end_us == stored_end_us) {
+            return s;
+        }
+        created_us = ulid_eq(s->run, run->id) ? s->created_us : created_us;
     }
-    if (s == all.sightings + all.sightings_len) {
-        virtual_check(all.sightings_len++ < RECORDS_MAX, "there are too many runs");
-        *s = (struct sighting){ .run = run->id, .created_us = due_now_us() };
-    }
-    if (run_is_ended(run) && s->stored_end_us != run->ended_us) {
-        s->stored_end_us = run->ended_us;
-        s->ended_us = due_now_us();
-    }
+    virtual_check(all.sightings_len++ < ARRAY_LEN(all.sightings), "there are too many runs");
+    *s = (struct sighting){ run->id, created_us, stored_end_us != 0 ? due_now_us() : 0,
+                            stored_end_us };
     return s;
 }
 
