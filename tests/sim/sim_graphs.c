@@ -413,6 +413,7 @@ static void act_on_run(enum act act, struct ulid id)
     } else {
         runs_delete(enter_node(0), CALLER_NODE, id, on_text, &r);
         if (await_response(&r)) {
+            (void)check_pipeline(); /* it may have ended just before, with that run */
             forget_run(find_or_add_run(id));
         }
     }
