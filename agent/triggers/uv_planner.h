@@ -43,6 +43,9 @@ struct triggers_planner {
     struct trigger_plan *plan; /* the caller frees it */
     struct scope_timer timer;
     bool is_recording; /* the planner is writing a row */
+    /* How far the time for schedules is ahead of this machine's, and its last step forward. */
+    int64_t ahead_ms;
+    uint64_t step_ms, stepped_at_ms;
 };
 
 /* Creates the plan for max schedules. */

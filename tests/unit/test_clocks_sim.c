@@ -22,3 +22,29 @@ SCENARIO(a_schedule_begins_when_it_is_applied_whatever_the_clock_there)
         virtual_cluster_stop();
     }
 }
+
+/* One of the victims owns the schedule, so its failover adds to the step. */
+SCENARIO(no_time_is_missed_when_a_death_moves_the_median_clock_forward)
+{
+    enum { NODES = 4, BEHIND_S = 58, WATCHED_S = 60 };
+
+    for (size_t victim = 0; victim < NODES; victim++) {
+        script_begin(&(struct script_cluster){ test_seed("clocks"), NODES, 2, 1 });
+        for (size_t i = 0; i < NODES; i++) {
+            virtual_hosts[(victim + i) % NODES].wall_off_us = i < 2 ? BEHIND_S * -1000000 : 0;
+        }
+        script_pass(90);
+        script_apply(0, ",\"triggers\":{\"schedules\":[{\"cron\":\"*/2 * * * * *\"}]}");
+        script_pass(1);
+        script_power_off(victim);
+        for (unsigned s = 0; s < WATCHED_S; s++) {
+            script_pass(1);
+            for (size_t i = 1; i < NODES; i++) {
+                script_finish((victim + i) % NODES);
+            }
+        }
+        assert_in_range(script_seen.starts, (WATCHED_S + BEHIND_S) / PERIOD_S - 2,
+                        (WATCHED_S + BEHIND_S) / PERIOD_S + 2);
+        virtual_cluster_stop();
+    }
+}

@@ -5,20 +5,35 @@
 
 #include "agent/cluster/uv_fitness.h"
 #include "agent/triggers/uv_triggers_internal.h"
+#include "common/num.h"
 #include "common/sys/sys.h"
 
 enum {
     WAIT_MAX_MS = 10 * 1000, /* longest timer wait, because the wall clock may jump */
     INACTIVE_MS = 1000,      /* timer wait while this node may not fire */
+    STEP_MIN_MS = 1000,      /* a smaller change of the time is noise */
     DUE_AT_ONCE = 1024,      /* firings that begin before the planner yields to the loop */
 };
 
 static void on_plan_timer(void *arg);
 
+/* When the members change, the median of their clocks can step forward. That makes no time late. */
 static void update_plan_clock(struct triggers_planner *p)
 {
-    trigger_plan_set_time(p->plan, fitness_get_schedule_time_us(p->node),
-                          fitness_get_catch_up_age_ms(p->node));
+    const int64_t time_us = fitness_get_schedule_time_us(p->node);
+    const int64_t ahead_ms = (time_us - sys_wall_us()) / 1000;
+    const uint64_t now_ms = loop_now_ms(p->node->loop);
+
+    if (ahead_ms > p->ahead_ms + STEP_MIN_MS) {
+        p->step_ms = (uint64_t)(ahead_ms - p->ahead_ms);
+        p->stepped_at_ms = now_ms;
+    } else if (now_ms - p->stepped_at_ms > TRIGGER_PLAN_LATE_MS) {
+        p->step_ms = 0;
+    }
+    p->ahead_ms = ahead_ms;
+    trigger_plan_set_time(
+        p->plan, time_us,
+        fitness_get_catch_up_age_ms(p->node) + num_min(p->step_ms, TRIGGER_PLAN_LATE_MS));
 }
 
 static void update_plan_members(struct triggers_planner *p)
