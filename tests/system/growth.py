@@ -97,6 +97,8 @@ def touched_kib(node, act):
     pid, seen = node.agent_pid(), []
     for i in range(TRIES):
         pathlib.Path(f"/proc/{pid}/clear_refs").write_text("2")  # anonymous pages
+        # This flushes the TLB. The processor marks no page whose entry is still there.
+        pathlib.Path(f"/proc/{pid}/clear_refs").write_text("4")
         act(i)
         total, anonymous = 0, False
         for words in map(str.split, pathlib.Path(f"/proc/{pid}/smaps").read_text().splitlines()):

@@ -82,7 +82,7 @@ def test_a_renewal_reaches_only_sandboxes_with_a_lease(box):
 def test_init_keeps_the_lease_without_a_launcher(fresh):
     box = fresh(node__slots=4)
     expiring, renewed, lifted = runs = [start(box) for _ in range(3)]
-    lease = make_lease(5, 5)
+    lease = make_lease(5, HOUR)  # a SIGKILL at the same time could overtake the SIGTERM
     for run in runs:
         set_lease(box, run, lease)
     set_lease(box, renewed, make_lease(HOUR, HOUR))
