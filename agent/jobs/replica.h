@@ -114,7 +114,7 @@ struct job_replica {
     bool own;
     bool gone; /* delete the replica, for example because the run was not accepted after all */
     /* This node is leaving, so `gone` does not delete an ended run's replica. A missing former
-     * owner may be owed that record, and would go on counting this node if both returned. */
+     * owner may still need that record, and would expect it here if both nodes returned. */
     bool keeps_surplus;
     bool has_large_files; /* the run has ended with output or results that a replica may lack */
     struct str spec;      /* the run's effective document, normalised */

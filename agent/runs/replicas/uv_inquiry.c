@@ -100,7 +100,7 @@ static bool read_reply(void *arg, const struct cluster_reply *reply)
         add_silence(p, contact_note_silence(c, loop_now_ms(n->loop)));
         return false;
     }
-    /* Of such an owner's answer, only the refusals count while it is missing. */
+    /* An owner that gossip calls missing is asked only to learn whether it has refused a run. */
     const bool counts =
         member_find_live_by_id(n, reply->id) != NULL || !may_have_refused_run(arg, reply->id);
     for (size_t i = 0; i < len; i++) {

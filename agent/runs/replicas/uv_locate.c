@@ -31,7 +31,7 @@ struct locating {
     struct run run; /* the best record; without one, a member's tombstone if there is any */
     enum cluster_reply_kind entry; /* the reply of the run's entry node */
     bool is_being_accepted;
-    bool may_exist;             /* although no record was found */
+    bool may_exist;             /* the run may exist although no node has its record */
     bool may_be_only_copy;      /* a missing node had runs without replicas */
     char unheard[RUN_NODE_CAP]; /* a silent or missing node; the entry node if it is one of them */
 };

@@ -17,8 +17,8 @@ enum {
     TRIGGER_ROUND_ROWS = 17,
     TRIGGER_ROUND_RIVALS = 2, /* ends of one job that a round keeps */
     TRIGGER_ROUND_BYTES_MAX = 1024,
-    TRIGGER_ROUND_USED =
-        1,                 /* is added to the rank of an end that the round's run has as an input */
+    /* A bit in an end's rank: the round's run has started with this end as an input. */
+    TRIGGER_ROUND_USED = 1,
     TRIGGER_ROUND_FIT = 2, /* the rank of a new end, and the step to an end that replaces it */
 };
 

@@ -594,7 +594,7 @@ static void look_at_round(struct following *f)
     (void)table_confirm(f->node->table, on_round_confirmed, f);
 }
 
-/* A run that has failed over while this node was not active is counted by its new owner. */
+/* Counts an end in its round, unless the run has failed over: then its new owner counts it. */
 static void on_ended_run_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct following *f = arg;
@@ -624,7 +624,7 @@ static void prepare_firing(struct runs_firing *firing)
 
 /* ---- processing entries ---- */
 
-/* The first try comes from the loop, so the caller can complete the result. */
+/* The start is first tried in a later turn of the loop, so the caller can still fill in fields. */
 static struct following *begin_pending_start(struct node *n, const struct triggers_follower *what,
                                              struct open_entry *entry, enum run_outbox_role role)
 {
@@ -800,7 +800,7 @@ void triggers_after_restart_step(struct node *n, const struct run *step, answer_
     memcpy(what.job, step->job, sizeof what.job);
     what.end = a != NULL && a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
     (void)snprintf(what.key, sizeof what.key, "after:again:%s", ULID_TEXT(step->id));
-    /* It is a join also after one job: the input comes from the newest steps. */
+    /* RUN_ROLE_JOIN takes the input from the pipeline's newest steps, also after a single job. */
     struct following *f = begin_pending_start(n, &what, NULL, RUN_ROLE_JOIN);
     f->retry = query_new(n, NULL, arg);
     f->retry->fn.run = fn;

@@ -218,7 +218,8 @@ void triggers_init_fan_end(struct triggers_fan_end *e, const struct trigger_afte
         e->is_backfill =
             !triggers_is_firing_of_schedule(run, str_of(run_read_trigger_id(run, schedule)));
     } else if (run_is_step(run) && !trigger_has_period(triggers_find(e->node, str_of(run->job)))) {
-        /* A step does not say how its root was fired, but the root's id says when. */
+        /* A step's record does not say whether its pipeline is a backfill. Assume so if the
+         * pipeline began over an hour after its planned time. */
         e->planned_us = run->scheduled_us;
         e->is_backfill = (int64_t)ulid_ms(run_get_pipeline(run)) - e->planned_us / 1000 > HOUR_MS;
     }
