@@ -35,6 +35,15 @@ def run_batch(node, count):
     return node.http("GET", f"/v1/runs?batch={batch}&limit=1000").json()["runs"]
 
 
+def await_rows(node):
+    """Load rows and profile rows arrive some time after a batch has ended."""
+    def is_current():
+        seen = node.http("GET", "/v1/jobs/j/placement").json()["candidates"]
+        return all(c["queued"] == 0 and c["crowding"] == 1 and c["learned"]["runs"] > 10
+                   for c in seen)
+    wait_until("the node knows the runs, and that they have ended", is_current)
+
+
 @pytest.fixture
 def two_classes(make_cluster, image_tar):
     cluster = make_cluster(["new"])
@@ -52,6 +61,7 @@ def test_a_slow_node_gets_no_more_of_a_batch_than_it_can_end_in_time(two_classes
                            'awk "BEGIN { for (i = 0; i < $n; i++) s += i }"')
     run_batch(two_classes["new"], 24)
     for node in two_classes:
+        await_rows(node)
         assert sum(run["node"] == "old" for run in run_batch(node, 24)) <= 2
 
 

@@ -34,7 +34,8 @@ def site(image_tar):
         for _ in range(2):
             s.join(callbacks__allow_private="yes")
         s.await_members(s.machines)
-        s.machines[0].cli("push", image_tar, IMAGE)
+        for machine in s.machines:  # one that is cut off cannot fetch the image
+            machine.cli("push", image_tar, IMAGE)
         yield s
     finally:
         s.close()
@@ -101,7 +102,7 @@ def test_a_rollback_at_a_machine_that_missed_the_deploy_stands(site):
     a, _, c = site.machines
     stop_waiting(c)
     apply_job(a, "hello", "echo good", require=[f"node.name={c.name}"])
-    a.cli("submit", "--wait", "hello")  # a rollback is refused where the image cannot be had
+    a.cli("submit", "--wait", "hello")  # so the third machine has revision 1
     site.switch.run("ip", "link", "set", c.name, "nomaster")
     apply_job(a, "hello", "echo bad")
     c.cli("rollback", "hello", "1")
