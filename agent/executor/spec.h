@@ -143,7 +143,8 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
 bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job_result *r,
                            char dst[ERR_TEXT_MAX]);
 bool spec_reports_no_space(struct str log_end);
-/* Has the run written so much that its disk may have been full, although no sample shows that? */
+/* Can the run's disk have been full? For a disk that is sampled often, the samples decide. For a
+ * smaller one, it is enough that the run has written so much. */
 bool spec_may_have_filled_disk(const struct run_limits *l, const struct job_result *r);
 /* Names the full file system of a failed run that deleted its files before the sandbox's init saw
  * them. The run's log has to report the error, and the run has to have written enough. */

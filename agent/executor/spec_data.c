@@ -121,6 +121,16 @@ static bool is_full(uint64_t used, uint64_t size)
     return used > size / 2 && used + CHUNK > size;
 }
 
+/* Returns true if a sample has found the run's disk full. A learned disk that is sampled often has
+ * a margin above its limit, so ext4 refuses nothing below the limit. */
+static bool was_seen_full(const struct run_limits *l, const struct job_result *r)
+{
+    const uint64_t peak = r->usage.counts[RUN_DISK_PEAK_BYTES];
+    const bool has_margin = l->disk_learned && l->disk_bytes >= SANDBOX_DISK_SAMPLED_BYTES;
+
+    return l->on_disk && !has_margin ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes;
+}
+
 /* Returns the size of the run's tmpfs files if they probably caused its OOM kill, else 0. Programs
  * that spill to files fill most of their memory first (DuckDB four fifths, sort its whole buffer),
  * so a small share of files is enough. */
@@ -155,7 +165,7 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
         r->files_killed = true;
         r->detail = dst;
     } else if (failed && l->on_disk && (r->usage.hits & RUN_HIT_FILES) == 0 &&
-               is_full(r->usage.counts[RUN_DISK_PEAK_BYTES], l->disk_bytes)) {
+               was_seen_full(l, r)) {
         r->usage.hits |= RUN_HIT_DISK;
         (void)snprintf(dst, ERR_TEXT_MAX, "its disk was full (%s)", STR_SIZE_TEXT(l->disk_bytes));
         r->detail = dst;
@@ -165,14 +175,11 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
 bool spec_fail_on_full_disk(const struct run_limits *l, struct job_result *r,
                             char dst[ERR_TEXT_MAX])
 {
-    const uint64_t peak = r->usage.counts[RUN_DISK_PEAK_BYTES];
-
     if (r->reason != RUN_REASON_EXIT && r->reason != RUN_REASON_SIGNAL &&
         r->reason != RUN_REASON_TIMEOUT && r->reason != RUN_REASON_QUOTA) {
         return false;
     }
-    const bool has_margin = l->disk_bytes >= SANDBOX_DISK_SAMPLED_BYTES;
-    if (l->on_disk && !has_margin ? is_full(peak, l->disk_bytes) : peak >= l->disk_bytes) {
+    if (was_seen_full(l, r)) {
         r->usage.hits |= RUN_HIT_DISK;
     }
     if ((r->usage.hits & (RUN_HIT_DISK | RUN_HIT_FILES)) == 0) {
@@ -199,10 +206,9 @@ bool spec_may_have_filled_disk(const struct run_limits *l, const struct job_resu
     /* Files are charged as memory until they are written to a device. */
     const uint64_t written =
         r->usage.memory_peak_bytes + (l->on_disk ? r->usage.io_write_bytes : 0);
-    const bool is_sampled = l->disk_bytes >= SANDBOX_DISK_SAMPLED_BYTES;
 
-    return is_full(written, l->disk_bytes) &&
-           (!is_sampled || r->usage.counts[RUN_DISK_PEAK_BYTES] > l->disk_bytes / 2);
+    return l->disk_bytes >= SANDBOX_DISK_SAMPLED_BYTES ? was_seen_full(l, r)
+                                                       : is_full(written, l->disk_bytes);
 }
 
 void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,

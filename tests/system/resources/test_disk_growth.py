@@ -158,10 +158,12 @@ def test_the_next_attempt_goes_to_the_node_with_a_disk_that_is_large_enough(imag
         assert run(c["a"], "scratch", 1)["state"] == "succeeded"  # what was learned refuses nothing
 
 
+@pytest.mark.parametrize("mib", [0, 255])
 @pytest.mark.parametrize("code, retries, state", [(0, {"max": 0}, "succeeded"), (1, {}, "failed")])
-def test_a_large_program_may_mention_a_full_disk(node_with_image, code, retries, state):
+def test_a_large_program_may_mention_a_full_disk(node_with_image, mib, code, retries, state):
     node = node_with_image(sandbox__disk_bytes="256MiB", node__disk="2GiB")
-    put_job(node, "report", shell("dd if=/dev/zero of=/dev/null bs=300M count=1; "
+    put_job(node, "report", shell(FILL + "fill > /tmp/f; "
+                                  "dd if=/dev/zero of=/dev/null bs=300M count=1; "
                                   f"echo 'db1: No space left on device' >&2; exit {code}",
                                   retries=retries))
-    assert summarize(run(node, "report", 0)) == (state, 1, 256)
+    assert summarize(run(node, "report", mib)) == (state, 1, 256)
