@@ -122,10 +122,11 @@ class Site:
         for m in machines:
             wait_until(f"{m.name} is answered by {len(machines)} nodes", lambda m=m: sum(
                 n["state"] == "alive" for n in m.json("status")["nodes"]) == len(machines), 60, 0.2)
-            # A node answers before it is ready, and enters the roster only then.
+            # A node answers before it has joined. Only then does its row get an address.
             wait_until(f"{m.name} has them in its roster", lambda m=m: {
                 f"node:{other.name}" for other in machines} <= {
-                row["key"] for row in m.json("table", "-t", "roster")["rows"]}, 60, 0.2)
+                row["key"] for row in m.json("table", "-t", "roster")["rows"]
+                if "address" in row["value"]}, 60, 0.2)
 
     def ca_file(self):
         return pathlib.Path(self.home.name, ".config/agent/contexts/cluster/ca.pem")
