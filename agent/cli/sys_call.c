@@ -59,16 +59,22 @@ int cli_call_as(struct cli_ctx *ctx, const struct cli_request *req, struct json_
     return rc == 0 ? 0 : err_prefix(e, "the answer of the node at %s", ctx->addr);
 }
 
-int cli_call(struct cli_ctx *ctx, const char *method, const char *target, struct str body,
-             struct json_doc **ret_doc, int *ret_status, struct err *e)
+struct cli_request cli_json_request(const char *method, const char *target, struct str body)
 {
-    const struct cli_request req = {
+    return (struct cli_request){
         .method = method,
         .target = target,
         .type = body.n > 0 ? "application/json" : NULL,
         .headers = "Accept: application/json\r\n",
         .body = body,
     };
+}
+
+int cli_call(struct cli_ctx *ctx, const char *method, const char *target, struct str body,
+             struct json_doc **ret_doc, int *ret_status, struct err *e)
+{
+    const struct cli_request req = cli_json_request(method, target, body);
+
     return cli_call_as(ctx, &req, ret_doc, ret_status, e);
 }
 

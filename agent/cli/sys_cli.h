@@ -8,6 +8,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <sys/socket.h>
 #include <sys/types.h>
 
 #include "agent/cli/cli_internal.h"
@@ -51,9 +52,10 @@ struct cli_ctx {
     uint16_t port;
     char addr[CLI_ADDR_CAP];       /* "host:port", for messages */
     char token[TOKEN_JWT_MAX + 1]; /* a token or a JWT; "": none is sent */
-    struct tls_context *tls;       /* NULL: plain HTTP */
-    const char *tls_name;          /* the name required in the node's certificate; NULL: host */
-    char root_at[TLS_NAME_CAP];    /* the node whose login for root is in use; "": another login */
+    unsigned token_renewals;
+    struct tls_context *tls;    /* NULL: plain HTTP */
+    const char *tls_name;       /* the name required in the node's certificate; NULL: host */
+    char root_at[TLS_NAME_CAP]; /* the node whose login for root is in use; "": another login */
     char root_dir[SETTINGS_PATH_MAX]; /* that node's data directory */
     bool has_own_authority; /* a pin or a CA file, which can prove that an address is a member's */
     bool wants_members;     /* requests ask the node for them */
@@ -61,18 +63,25 @@ struct cli_ctx {
     struct outbound outbound; /* AGENT_PROXY and no_proxy; zeroed: no proxy */
     unsigned answer_ms;       /* timeout for a response; 0: none */
     struct cli_http *http;    /* the connection for cli_call(); set if the command uses a node */
-    const char *ca;           /* path of the file of trusted CA certificates, or NULL */
-    struct buf out;           /* buffered output for stdout */
-    struct cli_view view;     /* writes to out */
-    cli_files_fn *files;      /* checks the files that settings name, for `agent config check` */
-    cli_scan_fn *scan;        /* probes disks and devices, for `agent doctor` */
-    bool yaml;                /* the JSON in out is printed as YAML */
-    size_t yaml_documents;    /* the number of YAML documents printed so far */
+    struct cli_http *ahead;   /* the connections of cli_http_send_ahead(), as a list */
+    struct {                  /* the socket address that was last dialed for `addr` */
+        char addr[CLI_ADDR_CAP];
+        struct sockaddr_storage to;
+        socklen_t len;
+    } dialed;
+    const char *ca;        /* path of the file of trusted CA certificates, or NULL */
+    struct buf out;        /* buffered output for stdout */
+    struct cli_view view;  /* writes to out */
+    cli_files_fn *files;   /* checks the files that settings name, for `agent config check` */
+    cli_scan_fn *scan;     /* probes disks and devices, for `agent doctor` */
+    bool yaml;             /* the JSON in out is printed as YAML */
+    size_t yaml_documents; /* the number of YAML documents printed so far */
     bool tty_err;
     bool warned_of_outdated;
-    bool has_partial_list; /* a list that the command has read lacks some node's part */
-    bool is_stdout_log;    /* a run's stdout is shown to a person, and is not the result */
-    bool closed;           /* a write to stdout has failed: commands that loop must end */
+    bool warned_of_missing; /* that some nodes have not confirmed a change */
+    bool has_partial_list;  /* a list that the command has read lacks some node's part */
+    bool is_stdout_log;     /* a run's stdout is shown to a person, and is not the result */
+    bool closed;            /* a write to stdout has failed: commands that loop must end */
 };
 
 /* ---- messages, stdout, input files, choosing the node (sys_io.c, sys_connect.c) ---- */
@@ -232,7 +241,11 @@ int cli_settings_check_pool(const struct settings *s, struct err *e);
 /* ---- HTTP (uv_http.c, sys_dial.c) ---- */
 
 /* Connects to ctx->host or its proxy; blocks. The error message says what to do. */
-int cli_dial(const struct cli_ctx *ctx, int timeout_ms, int *ret_fd, struct err *e);
+int cli_dial(struct cli_ctx *ctx, int timeout_ms, int *ret_fd, struct err *e);
+/* Begins a further connection without blocking. Returns the socket or -Exxx. */
+int cli_dial_begin(struct cli_ctx *ctx);
+/* Waits for that connection. Returns 0, -ETIMEDOUT while it is still being made, or the error. */
+int cli_dial_await(int fd, int timeout_ms);
 
 struct cli_http; /* a connection to the node; connects when it is needed */
 
@@ -274,6 +287,19 @@ int cli_http_request(struct cli_http *h, const struct cli_request *req, struct e
 /* Like cli_http_request(), but does not wait for the response. Call cli_http_pump() to receive it.
  */
 int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err *e);
+/* ctx->http is the top of a stack of idle connections. cli_http_take() gives the caller that one,
+ * and cli_http_put_back() makes h (NULL: nothing) the top again. */
+int cli_http_take(struct cli_ctx *ctx, struct cli_http **ret, struct err *e);
+void cli_http_put_back(struct cli_http *h);
+bool cli_http_is_connected(const struct cli_http *h);
+/* Begins to open a second connection for a later cli_http_take(). */
+void cli_http_open_spare(struct cli_ctx *ctx);
+/* For sys_window.c. Begins a request without blocking; it goes on while any connection waits.
+ * cli_http_request() with the same `req` then gets the response, or sends the request if that has
+ * not been possible. `req` must live until then, or until cli_http_forget_ahead(). */
+void cli_http_send_ahead(struct cli_http *h, const struct cli_request *req);
+bool cli_http_await_ahead(struct cli_http *h, int timeout_ms); /* false: no response so far */
+void cli_http_forget_ahead(struct cli_http *h);
 /* Returns the response's status, even if the connection has broken since; 0 until the head has
  * arrived. */
 int cli_http_status(const struct cli_http *h);
@@ -364,6 +390,8 @@ void cli_target_option(const struct cli_ctx *ctx, struct buf *target, const char
 int cli_call(struct cli_ctx *ctx, const char *method, const char *target, struct str body,
              struct json_doc **ret_doc, int *ret_status, struct err *e);
 int cli_get(struct cli_ctx *ctx, const char *target, struct json_doc **ret_doc, struct err *e);
+/* Returns the request that cli_call() sends. */
+struct cli_request cli_json_request(const char *method, const char *target, struct str body);
 /* Like cli_call(), but the caller supplies the whole request, with Content-Type and headers. */
 int cli_call_as(struct cli_ctx *ctx, const struct cli_request *req, struct json_doc **ret_doc,
                 int *ret_status, struct err *e);
@@ -394,6 +422,11 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
  * part cannot tell which run is meant: -EAGAIN. */
 int cli_resolve_run_exactly(struct cli_ctx *ctx, const char *word, char *dst, size_t cap,
                             struct err *e);
+struct cli_window;
+/* The same in a loop. What a word other than a whole id means may depend on the
+ * window's requests, so those are finished first. */
+int cli_resolve_run_in_window(struct cli_window *w, const char *word, char *dst, size_t cap,
+                              struct err *e);
 
 /* Sends a request about the worker whose id is, begins with or ends with `word` (sys_workers.c).
  * The response describes the worker. */
@@ -454,10 +487,12 @@ int cli_show_list(struct cli_ctx *ctx, const char *target,
  * returns CLI_EXIT_FAILED. Otherwise returns `code`. */
 int cli_check_partial(const struct json *root, const char *items, int code);
 
-/* POSTs to /v1/runs/RUN/VERB (plus /current with --current) and prints the run. Returns false after
- * it has printed the error, in which the run is called `shown`. */
-bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb);
-/* The same for the run's pipeline (sys_pipeline.c). */
+/* POSTs to /v1/runs/RUN/VERB (plus /current with --current), and prints the run or the error, in
+ * which the run is called `shown`. */
+void cli_run_post(struct cli_window *w, const char *run, const char *shown, const char *verb);
+/* The same for the runs that the arguments name, from the `first` on. Returns the exit code. */
+int cli_post_to_runs(struct cli_ctx *ctx, size_t first, const char *verb);
+/* POSTs to the run's pipeline (sys_pipeline.c). Returns false after it has printed the error. */
 bool cli_pipeline_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb);
 int cli_get_pipeline(struct cli_ctx *ctx, struct str run, struct json_doc **ret, struct err *e);
 /* Appends the run's pipeline to ctx->out, if it has several steps. Returns how many runs it shows.
@@ -549,8 +584,9 @@ void cli_unblock_signals(void);
 int cli_wait_pipeline(struct cli_ctx *ctx, const char *id, int signals,
                       struct cli_progress *progress);
 /* Waits for a submitted run to end, and copies its stdout and stderr to ours (sys_wait.c). Returns
- * the run's exit code. */
-int cli_wait_run(struct cli_ctx *ctx, const char *id, int signals, struct cli_progress *progress);
+ * the run's exit code. It takes over `record`, the node's latest word about the run, or NULL. */
+int cli_wait_run(struct cli_ctx *ctx, const char *id, struct json_doc *record, int signals,
+                 struct cli_progress *progress);
 /* Appends the HTTP headers for a request that submits runs: the idempotency key, the parent run and
  * the trace context. nth counts this command's requests from 0, so that each gets its own key. */
 int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *headers, struct err *e);

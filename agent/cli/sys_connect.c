@@ -72,6 +72,7 @@ bool cli_renew_token(struct cli_ctx *ctx)
         (void)set_token(ctx, &e); /* a file that is being written leaves the token as it is */
     }
     const bool is_new = strcmp(before, ctx->token) != 0;
+    ctx->token_renewals += is_new;
     mem_wipe(before, sizeof before);
     return is_new;
 }

@@ -14,28 +14,14 @@
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
-static int connect_one(const struct addrinfo *a, int timeout_ms, int *ret_fd)
+/* Returns a socket that is connecting to the address in ctx->dialed, or -Exxx. */
+static int begin_connection(const struct cli_ctx *ctx)
 {
-    AUTO_FD int fd = socket(a->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (fd < 0) {
+    const struct sockaddr *to = (const struct sockaddr *)&ctx->dialed.to;
+    AUTO_FD int fd = socket(to->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+
+    if (fd < 0 || (connect(fd, to, ctx->dialed.len) != 0 && errno != EINPROGRESS)) {
         return -errno;
-    }
-    if (connect(fd, a->ai_addr, a->ai_addrlen) != 0) {
-        if (errno != EINPROGRESS) {
-            return -errno;
-        }
-        int rc = poll(&(struct pollfd){ .fd = fd, .events = POLLOUT }, 1, timeout_ms);
-        if (rc <= 0) {
-            return rc == 0 ? -ETIMEDOUT : -errno;
-        }
-        int status = 0;
-        socklen_t n = sizeof(status);
-        if (getsockopt(fd, SOL_SOCKET, SO_ERROR, &status, &n) != 0) {
-            return -errno;
-        }
-        if (status != 0) {
-            return -status;
-        }
     }
     int on = 1;
     /* TCP keep-alive tells a machine that is gone from a run that is silent for hours. */
@@ -46,8 +32,37 @@ static int connect_one(const struct addrinfo *a, int timeout_ms, int *ret_fd)
     for (size_t i = 0; i < ARRAY_LEN(keep); i++) {
         (void)setsockopt(fd, IPPROTO_TCP, keep[i].name, &keep[i].value, sizeof(keep[i].value));
     }
-    *ret_fd = fd_take(&fd);
-    return 0;
+    return fd_take(&fd);
+}
+
+int cli_dial_await(int fd, int timeout_ms)
+{
+    const int ready = poll(&(struct pollfd){ .fd = fd, .events = POLLOUT }, 1, timeout_ms);
+    int status = 0;
+    socklen_t n = sizeof(status);
+
+    if (ready <= 0) {
+        return ready == 0 ? -ETIMEDOUT : -errno;
+    }
+    return getsockopt(fd, SOL_SOCKET, SO_ERROR, &status, &n) != 0 ? -errno : -status;
+}
+
+static void choose_address(struct cli_ctx *ctx, const struct addrinfo *a)
+{
+    memcpy(ctx->dialed.addr, ctx->addr, sizeof ctx->addr);
+    memcpy(&ctx->dialed.to, a->ai_addr, a->ai_addrlen);
+    ctx->dialed.len = a->ai_addrlen;
+}
+
+static int connect_one(struct cli_ctx *ctx, const struct addrinfo *a, int timeout_ms, int *ret_fd)
+{
+    choose_address(ctx, a);
+    AUTO_FD int fd = begin_connection(ctx);
+    const int rc = fd < 0 ? fd : cli_dial_await(fd, timeout_ms);
+    if (rc == 0) {
+        *ret_fd = fd_take(&fd);
+    }
+    return rc;
 }
 
 static const struct outbound_proxy *find_proxy(const struct cli_ctx *ctx)
@@ -68,20 +83,43 @@ static int nobody(const struct cli_ctx *ctx, int code, const char *why, struct e
                    ctx->addr, why);
 }
 
-int cli_dial(const struct cli_ctx *ctx, int timeout_ms, int *ret_fd, struct err *e)
+/* Returns the result of getaddrinfo(). */
+static int resolve(const struct cli_ctx *ctx, struct addrinfo **ret)
 {
     const struct outbound_proxy *proxy = find_proxy(ctx);
     char port[8];
     (void)snprintf(port, sizeof(port), "%u", (unsigned)(proxy != NULL ? proxy->port : ctx->port));
     const struct addrinfo hints = { .ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV };
+    return getaddrinfo(proxy != NULL ? proxy->host : ctx->host, port, &hints, ret);
+}
+
+int cli_dial_begin(struct cli_ctx *ctx)
+{
     struct addrinfo *list = NULL;
-    int rc = getaddrinfo(proxy != NULL ? proxy->host : ctx->host, port, &hints, &list);
+
+    if (ctx->access.is_dev) {
+        return -EOPNOTSUPP; /* only cli_dial() checks who listens there */
+    }
+    if (strcmp(ctx->dialed.addr, ctx->addr) != 0) {
+        if (resolve(ctx, &list) != 0) {
+            return -EHOSTUNREACH;
+        }
+        choose_address(ctx, list);
+        freeaddrinfo(list);
+    }
+    return begin_connection(ctx);
+}
+
+int cli_dial(struct cli_ctx *ctx, int timeout_ms, int *ret_fd, struct err *e)
+{
+    struct addrinfo *list = NULL;
+    int rc = resolve(ctx, &list);
     if (rc != 0) {
         return nobody(ctx, -EHOSTUNREACH, gai_strerror(rc), e);
     }
     rc = -EHOSTUNREACH;
     for (const struct addrinfo *a = list; a != NULL && rc != 0; a = a->ai_next) {
-        rc = connect_one(a, timeout_ms, ret_fd);
+        rc = connect_one(ctx, a, timeout_ms, ret_fd);
     }
     freeaddrinfo(list);
     if (ctx->access.is_dev && cli_dev_check_listener(&ctx->access, e) != 0) {

@@ -10,7 +10,7 @@
 #include <poll.h>
 #include <signal.h>
 
-#include "agent/cli/sys_cli.h"
+#include "agent/cli/sys_window.h"
 #include "common/loop/http_client.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -31,19 +31,24 @@ struct cli_http {
     uv_loop_t uv;
     struct loop loop;
     struct http_client *client;
-    int dialed;            /* a socket from cli_dial() that `client` has not taken yet, or -1 */
-    int stop_fd;           /* a wait ends when this is readable; -1: none */
-    uint64_t stop_from_ms; /* stop_fd is not watched before this time */
+    int dialed;             /* a socket from cli_dial() that `client` has not taken yet, or -1 */
+    int stop_fd;            /* a wait ends when this is readable; -1: none */
+    uint64_t stop_from_ms;  /* stop_fd is not watched before this time */
+    struct cli_http *below; /* in the stack of idle connections */
+    /* The request of cli_http_send_ahead(), and the next connection in ctx->ahead. */
+    const struct cli_request *ahead;
+    struct cli_http *next_ahead;
+    uint64_t connect_until_ms; /* not 0: that request waits for `dialed` to connect */
     /* State of the latest request: */
-    struct http_call *call; /* NULL once the request has ended */
-    bool reused;            /* the request used a kept-alive connection */
-    bool is_unsent;         /* the request has failed before any of it left */
-    int status;             /* 0 until the response's head has arrived */
-    int rc;                 /* how the call ended */
+    struct http_call *call;  /* NULL once the request has ended */
+    bool reused;             /* the request used a kept-alive connection */
+    bool is_unsent;          /* the request has failed before any of it left */
+    unsigned token_renewals; /* that of ctx when the request was sent */
+    int status;              /* 0 until the response's head has arrived */
+    int rc;                  /* how the call ended */
     bool paused;
     size_t pumped; /* bytes passed to the sink since cli_http_pump() was called */
     struct err why;
-    bool warned; /* we have warned that some nodes have not confirmed a change */
     struct buf location;
     cli_sink_fn *sink; /* receives the response body; NULL: pause after the headers */
     void *sink_arg;
@@ -110,6 +115,8 @@ struct cli_http *cli_http_free(struct cli_http *h)
 {
     if (h != NULL) {
         IGNORE_SIGPIPE;
+        (void)cli_http_free(h->below);
+        cli_http_forget_ahead(h);
         close_client(h);
         loop_close(&h->loop);
         (void)uv_run(&h->uv, UV_RUN_DEFAULT);
@@ -147,9 +154,9 @@ static void on_head(void *arg, struct http_call *call, const struct http1_head *
     (void)buf_addstr(&h->location,
                      location.n != 0 ? location : http1_header(head, "Content-Location"));
     cli_members_learn(h->ctx, http1_header(head, "Agent-Members"));
-    if (!h->warned) {
+    if (!h->ctx->warned_of_missing) {
         const struct str missing = http1_header(head, "Agent-Missing");
-        h->warned = missing.n != 0;
+        h->ctx->warned_of_missing = missing.n != 0;
         warn_of_missing(missing);
     }
     h->paused = h->sink == NULL;
@@ -209,11 +216,41 @@ static void run_loop(struct cli_http *h)
     }
 }
 
-/* Sleeps until the loop has work. Returns 0, -ETIMEDOUT, or -EINTR when h->stop_fd is readable. */
+static void advance_ahead(struct cli_http *h);
+
+static struct pollfd make_poll(const struct cli_http *h)
+{
+    return h->connect_until_ms != 0 ? (struct pollfd){ .fd = h->dialed, .events = POLLOUT }
+                                    : (struct pollfd){ .fd = cli_http_fd(h), .events = POLLIN };
+}
+
+/* Like poll() for p[0] and p[1]. It also polls, counts and serves the other connections that have a
+ * request ahead. */
+static int poll_with_ahead(struct cli_http *h, struct pollfd p[2 + CLI_WINDOW_MAX], int timeout_ms)
+{
+    struct cli_http *others[CLI_WINDOW_MAX];
+    size_t len = 0;
+
+    for (struct cli_http *o = h->ctx->ahead; o != NULL && len < CLI_WINDOW_MAX; o = o->next_ahead) {
+        if (o != h && (o->connect_until_ms != 0 || !cli_http_pending(o))) {
+            p[2 + len] = make_poll(o);
+            others[len++] = o;
+        }
+    }
+    const int n = poll(p, 2 + len, timeout_ms);
+    for (size_t i = 0; n > 0 && i < len; i++) {
+        if (p[2 + i].revents != 0) {
+            advance_ahead(others[i]);
+        }
+    }
+    return n;
+}
+
+/* Sleeps until the loop may have work. Returns 0, -ETIMEDOUT, or -EINTR when h->stop_fd is
+ * readable. */
 static int sleep_for_loop(struct cli_http *h, int timeout_ms)
 {
-    struct pollfd p[2] = { { .fd = cli_http_fd(h), .events = POLLIN },
-                           { .fd = h->stop_fd, .events = POLLIN } };
+    struct pollfd p[2 + CLI_WINDOW_MAX] = { make_poll(h), { .fd = h->stop_fd, .events = POLLIN } };
     const uint64_t now_ms = sys_mono_ms();
     int timer_ms = uv_backend_timeout(&h->uv);
 
@@ -223,11 +260,14 @@ static int sleep_for_loop(struct cli_http *h, int timeout_ms)
         p[1].fd = -1;
     }
     const bool timer_first = timer_ms >= 0 && (timeout_ms < 0 || timer_ms < timeout_ms);
-    const int n = poll(p, 2, timer_first ? timer_ms : timeout_ms);
+    const int n = poll_with_ahead(h, p, timer_first ? timer_ms : timeout_ms);
     if (n < 0) {
         return errno == EINTR ? 0 : -errno;
     }
-    return p[0].revents != 0 ? 0 : n > 0 ? -EINTR : timer_first ? 0 : -ETIMEDOUT;
+    if (p[0].revents == 0 && p[1].revents != 0) {
+        return -EINTR;
+    }
+    return n > 0 || timer_first ? 0 : -ETIMEDOUT;
 }
 
 static int outcome(const struct cli_http *h, struct err *e)
@@ -287,12 +327,26 @@ static int stream_body(struct cli_http *h, const struct cli_request *req, uint64
     return 0;
 }
 
-static int send_request(struct cli_http *h, const struct cli_request *req, struct err *e)
+static bool is_streamed(const struct cli_request *req)
 {
-    const bool streamed = req->source != NULL || req->body.n > CHUNK_MAX;
-    const uint64_t length = req->source == NULL ? req->body.n
-                            : req->has_length   ? req->length
-                                                : UINT64_MAX;
+    return req->source != NULL || req->body.n > CHUNK_MAX;
+}
+
+static uint64_t get_length(const struct cli_request *req)
+{
+    return req->source == NULL ? req->body.n : req->has_length ? req->length : UINT64_MAX;
+}
+
+/* Starts the call with all of the request but a streamed body. */
+static void start_call(struct cli_http *h, const struct cli_request *req)
+{
+    const struct http_target to = { h->ctx->host, h->ctx->port, h->ctx->tls, h->ctx->tls_name };
+    const struct http_call_events events = {
+        .on_head = on_head, .on_data = on_data, .on_done = on_done, .arg = h
+    };
+
+    h->token_renewals = h->ctx->token_renewals;
+    h->call = http_call_new(h->client, &to, req->method, req->target, UINT64_MAX, &events);
     if (h->ctx->token[0] != '\0') {
         http_call_headerf(h->call, "Authorization", "Bearer %s", h->ctx->token);
     }
@@ -303,25 +357,18 @@ static int send_request(struct cli_http *h, const struct cli_request *req, struc
         http_call_header(h->call, "Content-Type", req->type);
     }
     http_call_header_lines(h->call, str_of(req->headers));
-    if (streamed) {
-        http_call_body_stream(h->call, length);
+    if (is_streamed(req)) {
+        http_call_body_stream(h->call, get_length(req));
     } else if (strcmp(req->method, "GET") != 0 && strcmp(req->method, "HEAD") != 0) {
         http_call_body(h->call, req->body.p, req->body.n);
     }
     http_call_send(h->call);
-    const int rc = streamed ? stream_body(h, req, length, e) : 0;
-    return rc == 0 ? wait_until(h, SENT, STALL_MS, e) : rc;
 }
 
-static int begin_at_node(struct cli_http *h, const struct cli_request *req, int connect_ms,
-                         struct err *e)
+/* Forgets the last request, and checks the next. */
+static int prepare_request(struct cli_http *h, const struct cli_request *req, struct err *e)
 {
-    const struct http_target to = { h->ctx->host, h->ctx->port, h->ctx->tls, h->ctx->tls_name };
-    const struct http_call_events events = {
-        .on_head = on_head, .on_data = on_data, .on_done = on_done, .arg = h
-    };
-    IGNORE_SIGPIPE;
-
+    cli_http_forget_ahead(h);
     h->call = http_call_cancel(h->call); /* the last response may be partly unread */
     h->dialed = fd_close(h->dialed);
     h->status = h->rc = 0;
@@ -334,7 +381,7 @@ static int begin_at_node(struct cli_http *h, const struct cli_request *req, int 
         start_client(h);
     }
     run_loop(h); /* detects a kept-alive connection that the node has closed */
-    h->reused = http_client_stats(h->client)->idle != 0;
+    h->reused = cli_http_is_connected(h);
     /* Check the path and Content-Type, which are untrusted: they may come from an archive or an
      * earlier response. */
     if (!str_is_printable(str_of(req->target)) || strchr(req->target, ' ') != NULL ||
@@ -342,11 +389,24 @@ static int begin_at_node(struct cli_http *h, const struct cli_request *req, int 
         return err_say(e, -EINVAL,
                        "the request's path or Content-Type has a character that HTTP forbids");
     }
-    int rc = h->reused ? 0 : cli_dial(h->ctx, connect_ms, &h->dialed, e);
+    return 0;
+}
+
+static int begin_at_node(struct cli_http *h, const struct cli_request *req, int connect_ms,
+                         struct err *e)
+{
+    IGNORE_SIGPIPE;
+    int rc = prepare_request(h, req, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    rc = h->reused ? 0 : cli_dial(h->ctx, connect_ms, &h->dialed, e);
     h->is_unsent = rc != 0;
     if (rc == 0) {
-        h->call = http_call_new(h->client, &to, req->method, req->target, UINT64_MAX, &events);
-        rc = send_request(h, req, e);
+        start_call(h, req);
+        rc = is_streamed(req) ? stream_body(h, req, get_length(req), e) : 0;
+        rc = rc == 0 ? wait_until(h, SENT, STALL_MS, e) : rc;
     }
     if (rc != 0) {
         h->call = http_call_cancel(h->call);
@@ -385,6 +445,155 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
     return begin_at_node(h, req, CLI_CONNECT_MS, e);
 }
 
+/* ---- requests ahead, and the stack of idle connections ---- */
+
+static void advance_ahead(struct cli_http *h)
+{
+    IGNORE_SIGPIPE;
+
+    if (h->connect_until_ms != 0) {
+        const int rc = cli_dial_await(h->dialed, 0);
+        if (rc == -ETIMEDOUT && sys_mono_ms() < h->connect_until_ms) {
+            return;
+        }
+        h->connect_until_ms = 0;
+        h->is_unsent = rc != 0 || cli_http_is_at_former_node(h);
+        if (!h->is_unsent) {
+            start_call(h, h->ahead);
+        }
+    }
+    run_loop(h);
+}
+
+void cli_http_send_ahead(struct cli_http *h, const struct cli_request *req)
+{
+    IGNORE_SIGPIPE;
+
+    if (is_streamed(req) || prepare_request(h, req, NULL) != 0) {
+        return;
+    }
+    if (h->reused) {
+        start_call(h, req);
+    } else if ((h->dialed = cli_dial_begin(h->ctx)) >= 0) {
+        h->connect_until_ms = sys_mono_ms() + NEXT_MEMBER_MS;
+    } else {
+        h->dialed = -1;
+        return;
+    }
+    h->ahead = req;
+    h->next_ahead = h->ctx->ahead;
+    h->ctx->ahead = h;
+    advance_ahead(h);
+}
+
+void cli_http_forget_ahead(struct cli_http *h)
+{
+    struct cli_http **at = &h->ctx->ahead;
+
+    if (h->ahead == NULL) {
+        return;
+    }
+    while (*at != h) {
+        at = &(*at)->next_ahead;
+    }
+    *at = h->next_ahead;
+    h->ahead = NULL;
+    h->connect_until_ms = 0;
+}
+
+/* Waits until the request ahead has a response, or has failed; with is_connect_enough, only until
+ * its socket has connected. Returns false if until_ms has come first. */
+static bool await_ahead(struct cli_http *h, uint64_t until_ms, bool is_connect_enough)
+{
+    while (h->ahead != NULL) {
+        advance_ahead(h);
+        const uint64_t now_ms = sys_mono_ms();
+        if (h->connect_until_ms == 0 && (is_connect_enough || cli_http_pending(h))) {
+            break;
+        }
+        if (now_ms >= until_ms || sleep_for_loop(h, (int)(until_ms - now_ms)) == -EINTR) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool cli_http_await_ahead(struct cli_http *h, int timeout_ms)
+{
+    return await_ahead(h, sys_mono_ms() + (uint64_t)timeout_ms, false);
+}
+
+/* Returns true if `req` was sent ahead, and may have reached the node. */
+static bool adopt_ahead(struct cli_http *h, const struct cli_request *req)
+{
+    if (h->ahead != req) {
+        return false;
+    }
+    const bool is_connected = await_ahead(h, h->connect_until_ms, true);
+    cli_http_forget_ahead(h);
+    if (is_connected && !h->is_unsent) {
+        (void)wait_until(h, SENT, STALL_MS, NULL); /* the TLS handshake may still fail */
+    }
+    return is_connected && !h->is_unsent;
+}
+
+bool cli_http_is_connected(const struct cli_http *h)
+{
+    return h->client != NULL && http_client_stats(h->client)->idle != 0;
+}
+
+/* A wait on ctx->http can be stopped, whichever connection that is. */
+static void replace_top(struct cli_ctx *ctx, struct cli_http *h)
+{
+    h->stop_fd = ctx->http->stop_fd;
+    h->stop_from_ms = ctx->http->stop_from_ms;
+    ctx->http->stop_fd = -1;
+    ctx->http = h;
+}
+
+static int discard(void *arg, struct str data, struct err *e)
+{
+    return 0;
+}
+
+/* The HTTP client connects only for a request. */
+static const struct cli_request spare_request = { .method = "GET", .target = "/healthz" };
+
+void cli_http_open_spare(struct cli_ctx *ctx)
+{
+    struct cli_http *top = ctx->http;
+
+    if (top->below == NULL && cli_http_new(ctx, &top->below, NULL) == 0) {
+        cli_http_send_ahead(top->below, &spare_request);
+    }
+}
+
+int cli_http_take(struct cli_ctx *ctx, struct cli_http **ret, struct err *e)
+{
+    struct cli_http *h = ctx->http;
+    const int rc = h->below == NULL ? cli_http_new(ctx, &h->below, e) : 0;
+
+    if (rc != 0) {
+        return rc;
+    }
+    if (h->ahead == &spare_request && cli_http_await_ahead(h, NEXT_MEMBER_MS) && h->call != NULL) {
+        (void)cli_http_pump(h, discard, NULL, NULL);
+    }
+    replace_top(ctx, TAKE(h->below));
+    *ret = h;
+    return 0;
+}
+
+void cli_http_put_back(struct cli_http *h)
+{
+    if (h != NULL) {
+        h->below = h->ctx->http;
+        replace_top(h->ctx, h);
+    }
+}
+
+/* ---- whole requests ---- */
+
 /* May the request be resent? Not with a streamed body, nor as a POST without idempotency key. */
 static bool is_repeatable(const struct cli_request *req)
 {
@@ -397,14 +606,14 @@ int cli_http_request(struct cli_http *h, const struct cli_request *req, struct e
 {
     IGNORE_SIGPIPE;
     for (bool is_renewed = false;;) {
-        int rc = cli_http_begin(h, req, e);
+        int rc = adopt_ahead(h, req) ? 0 : cli_http_begin(h, req, e);
         rc = rc == 0 ? wait_until(h, ANSWERED, req->answer_ms != 0 ? req->answer_ms : ANSWER_MS, e)
                      : rc;
         if (rc != 0) {
             h->call = http_call_cancel(h->call);
         }
         if (rc == 0 && h->status == 401 && !is_renewed && req->source == NULL &&
-            cli_renew_token(h->ctx)) {
+            (cli_renew_token(h->ctx) || h->token_renewals != h->ctx->token_renewals)) {
             is_renewed = true;
             continue;
         }

@@ -33,7 +33,8 @@ def test_a_batch_is_sent_again_only_with_a_key(options, sent, exit_code):
 
 
 class NodeWithShortOutput(http.server.BaseHTTPRequestHandler):
-    """Has a run that wrote 4 bytes. Requests for its output get server.outputs, in turn."""
+    """Has a run that wrote 4 bytes. Requests for its output get server.outputs in turn, and
+    then the last of them."""
     protocol_version = "HTTP/1.1"
     run = {"id": "0" * 26, "attempt": 1, "state": "succeeded", "reason": "exit", "exit_code": 0,
            "output_bytes": 4}
@@ -47,7 +48,8 @@ class NodeWithShortOutput(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         if "/output" in self.path:
-            self.respond(*self.server.outputs.pop(0))
+            outputs = self.server.outputs
+            self.respond(*(outputs.pop(0) if len(outputs) > 1 else outputs[0]))
         else:
             self.respond(200, b"" if "/logs" in self.path else json.dumps(self.run).encode())
 
@@ -55,8 +57,8 @@ class NodeWithShortOutput(http.server.BaseHTTPRequestHandler):
 @pytest.mark.parametrize("outputs, written, exit_code", [
     ([(200, b"hu"), (200, b"hush")], b"hush", 0),
     ([(503, b"{}"), (200, b"hush")], b"hush", 0),
-    ([(200, b"hu"), (200, b"hu")], b"hu", 125),
-    ([(410, b"{}"), (410, b"{}")], b"", 125)])
+    ([(200, b"hu")], b"hu", 125),
+    ([(410, b"{}")], b"", 125)])
 def test_wait_succeeds_only_with_the_whole_output(outputs, written, exit_code):
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), NodeWithShortOutput) as server:
         server.outputs = list(outputs)

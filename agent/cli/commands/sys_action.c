@@ -1,7 +1,7 @@
 /* The commands cancel, retry, pause, resume and drain; and config, which works locally. */
 #include <string.h>
 
-#include "agent/cli/sys_cli.h"
+#include "agent/cli/sys_window.h"
 #include "agent/hardware/hardware.h"
 #include "agent/image/origin.h"
 #include "common/form.h"
@@ -44,24 +44,25 @@ static void warn_if_step_left_its_batch(struct cli_ctx *ctx, const char *run)
     }
 }
 
-bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb)
-{
-    const bool is_cancel = strcmp(verb, "cancel") == 0;
-    const bool current = !is_cancel && cli_args_has(&ctx->args, "current");
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct err e;
+struct run_action {
+    char run[64];
+    const char *shown, *verb;
+};
 
-    cli_target(&target, "/v1/runs/", str_of(run), "/");
-    (void)buf_addf(&target, "%s%s", verb, current ? "/current" : "");
-    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
-        (void)cli_fail(CLI_EXIT_FAILED, "%s: %s", shown, e.text);
-        return false;
+static int print_action(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                        struct err *e)
+{
+    const struct run_action *a = item;
+    const bool is_cancel = strcmp(a->verb, "cancel") == 0;
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    if (cli_call_as(ctx, req, &doc, NULL, e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s: %s", a->shown, e->text);
     }
     const struct json *root = json_root(doc);
     cli_warn_of_outdated(ctx, root);
-    if (strcmp(verb, "again") == 0) {
-        warn_if_step_left_its_batch(ctx, run);
+    if (strcmp(a->verb, "again") == 0) {
+        warn_if_step_left_its_batch(ctx, a->run);
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {
         cli_text_safef(&ctx->out, "%s %s", json_text(root, "id"), json_text(root, "state"));
@@ -70,24 +71,42 @@ bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const
     } else {
         cli_view_run(&ctx->view, root);
     }
-    return true;
+    return 0;
 }
 
-static int each_run(struct cli_ctx *ctx, const char *verb)
+void cli_run_post(struct cli_window *w, const char *run, const char *shown, const char *verb)
 {
+    const bool current = strcmp(verb, "cancel") != 0 && cli_args_has(&w->ctx->args, "current");
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    struct run_action a = { .shown = shown, .verb = verb };
+
+    (void)str_copy(a.run, sizeof a.run, str_of(run));
+    cli_target(&target, "/v1/runs/", str_of(run), "/");
+    (void)buf_addf(&target, "%s%s", verb, current ? "/current" : "");
+    const struct cli_request req = cli_json_request("POST", buf_cstr(&target), STR(""));
+    (void)cli_window_add(w, &req, print_action, &a, sizeof a);
+}
+
+int cli_post_to_runs(struct cli_ctx *ctx, size_t first, const char *verb)
+{
+    const bool is_pipeline = cli_args_has(&ctx->args, "pipeline");
+    struct cli_window w;
     struct err e;
     int code = CLI_EXIT_OK;
-    const bool is_pipeline = cli_args_has(&ctx->args, "pipeline");
-    for (size_t i = 0; i < ctx->args.pos_len; i++) {
+
+    cli_window_init(&w, ctx);
+    for (size_t i = first; i < ctx->args.pos_len; i++) {
+        const char *word = ctx->args.pos[i];
         char run[64];
-        if (cli_resolve_run_exactly(ctx, ctx->args.pos[i], run, sizeof(run), &e) != 0) {
-            code = cli_fail(CLI_EXIT_FAILED, "%s: %s", ctx->args.pos[i], e.text);
-        } else if (!(is_pipeline ? cli_pipeline_post : cli_run_post)(ctx, run, ctx->args.pos[i],
-                                                                     verb)) {
+        if (cli_resolve_run_in_window(&w, word, run, sizeof(run), &e) != 0) {
+            code = cli_fail(CLI_EXIT_FAILED, "%s: %s", word, e.text);
+        } else if (!is_pipeline) {
+            cli_run_post(&w, run, word, verb);
+        } else if (!cli_pipeline_post(ctx, run, word, verb)) {
             code = CLI_EXIT_FAILED;
         }
     }
-    return cli_print(ctx, code);
+    return cli_print(ctx, cli_window_finish(&w, NULL) != 0 ? CLI_EXIT_FAILED : code);
 }
 
 static void cancelled_print(struct cli_ctx *ctx, const char *job, double runs, double batches)
@@ -181,7 +200,7 @@ int cli_cmd_cancel(struct cli_ctx *ctx)
     if (all || job != NULL || cli_args_has(a, "state") || a->pos_len == 0) {
         return cli_fail(CLI_EXIT_USAGE, "agent cancel takes RUN ..., or --all -j JOB");
     }
-    return each_run(ctx, "cancel");
+    return cli_post_to_runs(ctx, 0, "cancel");
 }
 
 int cli_cmd_retry(struct cli_ctx *ctx)
@@ -189,7 +208,7 @@ int cli_cmd_retry(struct cli_ctx *ctx)
     if (cli_args_has(&ctx->args, "new") && cli_args_has(&ctx->args, "pipeline")) {
         return cli_fail(CLI_EXIT_USAGE, "'--new' and '--pipeline' exclude each other");
     }
-    return each_run(ctx, cli_args_has(&ctx->args, "new") ? "again" : "retry");
+    return cli_post_to_runs(ctx, 0, cli_args_has(&ctx->args, "new") ? "again" : "retry");
 }
 
 /* ---- pause, resume ---- */

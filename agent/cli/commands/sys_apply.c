@@ -16,15 +16,19 @@
 
 typedef int step_fn(struct cli_set *s, struct cli_document *d, struct err *e);
 
+/* Calls fn for each document until one fails, and reads the responses to its requests. */
 static int run_step(struct cli_set *s, step_fn *fn, struct err *e)
 {
+    int rc = 0;
+
     LIST_EACH (pos, &s->order) {
         struct cli_document *d = LIST_ITEM(pos, struct cli_document, order);
-        if (fn(s, d, e) != 0) {
-            return err_prefix(e, "%s: job '%s'", d->file, d->name);
+        if (rc == 0 && s->window.rc == 0) {
+            rc = cli_set_blame(d, fn(s, d, e), e);
         }
     }
-    return 0;
+    const int answered = cli_window_finish(&s->window, e);
+    return answered != 0 ? answered : rc;
 }
 
 static int list_install(struct cli_set *s, struct cli_document *d, struct err *e)
@@ -35,8 +39,9 @@ static int list_install(struct cli_set *s, struct cli_document *d, struct err *e
 static int push_code(struct cli_set *s, struct cli_document *d, struct err *e)
 {
     struct json_doc *with_image = NULL;
+    const struct str base = json_slice(json_get(json_root(d->doc), "code"), "from");
     const int rc = cli_code_push(s->ctx, d->file, json_root(d->doc), &s->installs,
-                                 d->is_base_refreshed, &d->code, &with_image, e);
+                                 cli_set_is_refreshed(s, base), &d->code, &with_image, e);
 
     if (with_image != NULL) {
         json_free(d->doc);
@@ -45,38 +50,24 @@ static int push_code(struct cli_set *s, struct cli_document *d, struct err *e)
     return rc;
 }
 
-static int fetch_current(struct cli_set *s, struct cli_document *d, struct err *e)
+static int read_current(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                        struct err *e)
 {
+    struct cli_document *d = ((const struct cli_set_item *)item)->document;
     int status = 0;
+    const int rc = cli_call_as(ctx, req, &d->before, &status, e);
 
-    d->before = json_free(d->before);
-    const char *target = CLI_TARGET("/v1/jobs/", str_of(d->name), "");
-    const int rc = cli_call(s->ctx, "GET", target, STR(""), &d->before, &status, e);
-    return status == 404 ? 0 : rc;
+    return status == 404 ? 0 : cli_set_blame(d, rc, e);
 }
 
-/* Sends the document. */
-static int send_document(struct cli_set *s, const struct cli_document *d, struct json_doc **ret_doc,
-                         int *ret_status, struct err *e)
+/* Also has the node pull a base image that has moved. */
+static int fetch_current(struct cli_set *s, struct cli_document *d, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    AUTO_BUF struct buf body = BUF_INIT(CLI_DOCUMENTS_MAX);
-    AUTO_BUF struct buf headers = BUF_INIT(256);
-    struct json_w w;
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(d->name), "");
+    const struct cli_request req = cli_json_request("GET", target, STR(""));
 
-    cli_target(&target, "/v1/jobs/", str_of(d->name), "");
-    cli_target_add(&target, "refreshed", d->is_refreshed ? "true" : NULL);
-    json_w_init(&w, &body, false);
-    document_write(&w, json_root(d->doc));
-    (void)buf_adds(&headers, "Accept: application/json\r\n");
-    cli_set_write_age(s, &headers);
-    (void)buf_addf(&headers, "Agent-Deploy-Source: %llu\r\n", (unsigned long long)d->code.source);
-    const struct cli_request req = { .method = "PUT",
-                                     .target = buf_cstr(&target),
-                                     .type = "application/json",
-                                     .headers = buf_cstr(&headers),
-                                     .body = buf_str(&body) };
-    return cli_call_as(s->ctx, &req, ret_doc, ret_status, e);
+    cli_set_send(s, d, &req, read_current);
+    return cli_args_has(&s->ctx->args, "dry-run") ? 0 : cli_set_refresh_base(s, d, e);
 }
 
 /* Is the document's image made from the `code` of any document of the set? */
@@ -97,6 +88,14 @@ static bool pushes_image(const struct cli_set *s, const struct cli_document *d)
     return false;
 }
 
+static int read_preview(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                        struct err *e)
+{
+    struct cli_document *d = ((const struct cli_set_item *)item)->document;
+
+    return cli_set_blame(d, cli_call_as(ctx, req, &d->preview, NULL, e), e);
+}
+
 /* Has the node check the document as part of the set. */
 static int check_document(struct cli_set *s, struct cli_document *d, struct err *e)
 {
@@ -112,7 +111,9 @@ static int check_document(struct cli_set *s, struct cli_document *d, struct err 
     /* A real apply asks for its warnings later, so the node need not look for the image now. */
     json_kv_bool(&w, "pushes_image", !is_dry || pushes_image(s, d));
     json_w_end(&w);
-    return cli_call(s->ctx, "POST", target, buf_str(&body), &d->preview, NULL, e);
+    const struct cli_request req = cli_json_request("POST", target, buf_str(&body));
+    cli_set_send(s, d, &req, read_preview);
+    return 0;
 }
 
 static int refresh_image(struct cli_set *s, struct cli_document *d, struct err *e)
@@ -120,20 +121,61 @@ static int refresh_image(struct cli_set *s, struct cli_document *d, struct err *
     return pushes_image(s, d) ? 0 : cli_set_refresh_image(s, d, e);
 }
 
+static int read_applied(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                        struct err *e)
+{
+    struct cli_document *d = ((const struct cli_set_item *)item)->document;
+    int status = 0;
+    const int rc = cli_call_as(ctx, req, &d->applied, &status, e);
+
+    d->is_created = status == 201;
+    return cli_set_blame(d, rc == 0 ? cli_code_applied(ctx, &d->code, e) : rc, e);
+}
+
+static void send_document(struct cli_set *s, struct cli_document *d)
+{
+    const bool is_refreshed =
+        !pushes_image(s, d) && cli_set_is_refreshed(s, json_slice(json_root(d->doc), "image"));
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf body = BUF_INIT(CLI_DOCUMENTS_MAX);
+    AUTO_BUF struct buf headers = BUF_INIT(256);
+    struct json_w w;
+
+    cli_target(&target, "/v1/jobs/", str_of(d->name), "");
+    cli_target_add(&target, "refreshed", is_refreshed ? "true" : NULL);
+    json_w_init(&w, &body, false);
+    document_write(&w, json_root(d->doc));
+    (void)buf_adds(&headers, "Accept: application/json\r\n");
+    cli_set_write_age(s, &headers);
+    (void)buf_addf(&headers, "Agent-Deploy-Source: %llu\r\n", (unsigned long long)d->code.source);
+    const struct cli_request req = { .method = "PUT",
+                                     .target = buf_cstr(&target),
+                                     .type = "application/json",
+                                     .headers = buf_cstr(&headers),
+                                     .body = buf_str(&body) };
+    cli_set_send(s, d, &req, read_applied);
+}
+
+static bool is_previewed_as_unchanged(const struct cli_document *d)
+{
+    return d->before != NULL && d->preview != NULL &&
+           cli_documents_same(json_root(d->before), json_get(json_root(d->preview), "document"));
+}
+
+/* A document that changes its job is sent alone, so that no change follows a refusal. */
 static int put_document(struct cli_set *s, struct cli_document *d, struct err *e)
 {
-    int status = 0;
-
     if (d->before != NULL && json_count(json_root(d->before), "revision") == 0) {
         return err_say(e, -EPROTO,
                        "the job was not applied: the node did not report its current revision");
     }
-    int rc = send_document(s, d, &d->applied, &status, e);
-    if (rc == 0) {
-        d->is_created = status == 201;
-        rc = cli_code_applied(s->ctx, &d->code, e);
+    if (is_previewed_as_unchanged(d) && d->code.named_tag[0] == '\0') {
+        send_document(s, d);
+    } else if (cli_window_finish(&s->window, NULL) == 0) {
+        send_document(s, d);
+        (void)cli_window_finish(&s->window, NULL);
     }
-    return rc;
+    return 0;
 }
 
 /* ---- results ---- */
@@ -153,7 +195,7 @@ static bool changes_job(const struct cli_document *d, bool is_dry)
     const struct json *now = get_result(d, is_dry);
 
     if (is_dry) {
-        return before != NULL && !cli_documents_same(before, now);
+        return before != NULL && !is_previewed_as_unchanged(d);
     }
     return !d->is_created && json_count(before, "revision") != json_count(now, "revision");
 }
@@ -227,44 +269,66 @@ static void print_results(const struct cli_set *s, bool is_dry)
 
 /* ---- warnings ---- */
 
-/* A batch creates its runs bit by bit, so they are not among the waiting runs. */
-static void warn_of_batch(struct cli_ctx *ctx, const struct json *job)
-{
-    AUTO_JSON struct json_doc *doc = NULL;
-    struct err e;
+struct warning {
+    const struct json *job;
+    const char *name;
+};
 
-    const char *target =
-        CLI_TARGET("/v1/batches?state=running&limit=1&job=", json_slice(job, "name"), "");
+static void request_warning(struct cli_window *w, const char *target, cli_window_fn *fn,
+                            struct warning about)
+{
+    const struct cli_request req = cli_json_request("GET", target, STR(""));
+
+    (void)cli_window_add(w, &req, fn, &about, sizeof about);
+}
+
+/* A batch creates its runs bit by bit, so they are not among the waiting runs. */
+static int warn_of_batch(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                         struct err *e)
+{
+    const struct json *job = ((const struct warning *)item)->job;
+    AUTO_JSON struct json_doc *doc = NULL;
     const struct json *batch =
-        cli_get(ctx, target, &doc, &e) == 0 ? json_first(json_root(doc), "batches") : NULL;
+        cli_call_as(ctx, req, &doc, NULL, e) == 0 ? json_first(json_root(doc), "batches") : NULL;
+
     if (batch != NULL && json_count(batch, "revision") != json_count(job, "revision")) {
         (void)cli_fail(
             0, "warning: job '%s': batch %s goes on with an older revision; see 'agent batches'",
             json_text(job, "name"), json_text(batch, "id"));
     }
+    return 0;
 }
 
-void cli_warn_of_waiting(struct cli_ctx *ctx, const struct json *job)
+static int warn_of_queue(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                         struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    const struct json *job = ((const struct warning *)item)->job;
     AUTO_JSON struct json_doc *doc = NULL;
-    struct err e;
-
-    cli_target(&target, "/v1/runs?state=queued&limit=1&counts=true&job=", json_slice(job, "name"),
-               "");
-    if (json_get(job, "updated_at") != NULL) {
-        cli_target_add(&target, "until", json_text(job, "updated_at"));
-    }
-    const double waiting = cli_get(ctx, buf_cstr(&target), &doc, &e) == 0
+    const double waiting = cli_call_as(ctx, req, &doc, NULL, e) == 0
                                ? cli_json_num(json_get(json_root(doc), "counts"), "queued")
                                : 0;
+
     if (waiting > 0) {
         (void)cli_fail(0,
                        "warning: job '%s': %.0f waiting run%s an older revision; to move a run "
                        "to the new one, cancel it, then use 'agent retry --current'",
                        json_text(job, "name"), waiting, waiting == 1 ? " keeps" : "s keep");
     }
-    warn_of_batch(ctx, job);
+    return 0;
+}
+
+void cli_warn_of_waiting(struct cli_window *w, const struct json *job)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    const struct str name = json_slice(job, "name");
+
+    cli_target(&target, "/v1/runs?state=queued&limit=1&counts=true&job=", name, "");
+    if (json_get(job, "updated_at") != NULL) {
+        cli_target_add(&target, "until", json_text(job, "updated_at"));
+    }
+    request_warning(w, buf_cstr(&target), warn_of_queue, (struct warning){ .job = job });
+    request_warning(w, CLI_TARGET("/v1/batches?state=running&limit=1&job=", name, ""),
+                    warn_of_batch, (struct warning){ .job = job });
 }
 
 static void print_lacks(const char *job, const struct json *answer)
@@ -279,15 +343,21 @@ static void print_lacks(const char *job, const struct json *answer)
     }
 }
 
-void cli_warn_of_lacks(struct cli_ctx *ctx, const char *job)
+static int read_lacks(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                      struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    struct err e;
 
-    const char *target = CLI_TARGET("/v1/jobs/", str_of(job), "/lacks");
-    if (cli_get(ctx, target, &doc, &e) == 0) {
-        print_lacks(job, json_root(doc));
+    if (cli_call_as(ctx, req, &doc, NULL, e) == 0) {
+        print_lacks(((const struct warning *)item)->name, json_root(doc));
     }
+    return 0;
+}
+
+void cli_warn_of_lacks(struct cli_window *w, const char *job)
+{
+    request_warning(w, CLI_TARGET("/v1/jobs/", str_of(job), "/lacks"), read_lacks,
+                    (struct warning){ .name = job });
 }
 
 /* The other change may have been the newer one: a new coordinator of the job cannot always tell. */
@@ -313,15 +383,16 @@ static void print_warnings(struct cli_set *s, bool is_dry)
             continue;
         }
         if (changes_job(d, is_dry)) {
-            cli_warn_of_waiting(s->ctx, get_result(d, is_dry));
+            cli_warn_of_waiting(&s->window, get_result(d, is_dry));
         }
         if (is_dry) {
             print_lacks(d->name, json_root(d->preview));
         } else {
             warn_of_overlap(d);
-            cli_warn_of_lacks(s->ctx, d->name);
+            cli_warn_of_lacks(&s->window, d->name);
         }
     }
+    (void)cli_window_finish(&s->window, NULL);
     cli_set_warn_of_followers(s, is_dry);
 }
 
@@ -357,7 +428,6 @@ static int prepare_set(struct cli_set *s, bool is_dry, struct err *e)
     rc = rc == 0 && cli_args_has(&s->ctx->args, "prune") ? cli_set_find_obsolete(s, e) : rc;
     rc = rc == 0 ? cli_set_sort(s, e) : rc;
     rc = rc == 0 ? run_step(s, fetch_current, e) : rc;
-    rc = rc == 0 && !is_dry ? run_step(s, cli_set_refresh_base, e) : rc;
     rc = rc == 0 ? run_step(s, list_install, e) : rc;
     rc = rc == 0 ? run_step(s, push_code, e) : rc;
     /* A single document needs no separate check: applying it validates it. */

@@ -3,6 +3,7 @@
 #define AGENT_CLI_COMMANDS_SYS_APPLY_H
 
 #include "agent/cli/push/sys_push_folder.h"
+#include "agent/cli/sys_window.h"
 #include "common/list.h"
 #include "common/map.h"
 
@@ -21,7 +22,6 @@ struct cli_document {
     struct json_doc *applied; /* the node's response to the PUT */
     enum { CLI_UNSEEN, CLI_ON_PATH, CLI_ORDERED } state;
     const struct cli_document *seen_from; /* the start of the last search that came here */
-    bool is_base_refreshed, is_refreshed; /* the node has followed code.from, and image, upstream */
     bool is_created;
     bool is_obsolete; /* --prune is to delete the job */
     bool is_deleted;
@@ -30,21 +30,33 @@ struct cli_document {
 /* Everything that one `agent apply` works on. */
 struct cli_set {
     struct cli_ctx *ctx;
+    struct cli_window window;
     struct list documents; /* as they were read */
     struct list order;     /* the same, as they are applied */
     struct list registered;
     struct map jobs;      /* by name: the last document, or else the registered job */
-    struct map refreshed; /* the names of images, as keys and values */
+    struct map refreshed; /* by the names of images (sys_apply_refresh.c) */
     size_t len, bytes;    /* of the documents */
     uint64_t began_ms;
     struct buf installs; /* an array of struct cli_install_job */
     bool has_directory;
 };
 
+/* The item of a request about a document, in cli_set.window. */
+struct cli_set_item {
+    struct cli_set *set;
+    struct cli_document *document;
+};
+
 /* ---- sys_apply_set.c ---- */
 
 void cli_set_init(struct cli_set *s, struct cli_ctx *ctx);
 void cli_set_release(struct cli_set *s);
+/* Adds a request to s->window. fn gets a struct cli_set_item. */
+void cli_set_send(struct cli_set *s, struct cli_document *d, const struct cli_request *req,
+                  cli_window_fn *fn);
+/* Says in e which document the error is about. Returns rc. */
+int cli_set_blame(const struct cli_document *d, int rc, struct err *e);
 /* Appends the header by which the node refuses to undo a change that began after this apply. */
 void cli_set_write_age(const struct cli_set *s, struct buf *headers);
 /* Adds a copy of a document, or with a NULL file of a registered job. */
@@ -70,9 +82,11 @@ int cli_set_read(struct cli_set *s, struct err *e);
 /* ---- sys_apply_refresh.c ---- */
 
 /* These have the node pull the document's code.from, or its image, if that tag has moved at its
- * upstream. They fail if the pull fails, but not if the upstream cannot be asked. */
+ * upstream. The window fails if the pull fails, but not if the upstream cannot be asked. */
 int cli_set_refresh_base(struct cli_set *s, struct cli_document *d, struct err *e);
 int cli_set_refresh_image(struct cli_set *s, struct cli_document *d, struct err *e);
+/* Has the node followed this image's tag? Valid when the window is finished. */
+bool cli_set_is_refreshed(const struct cli_set *s, struct str image);
 
 /* ---- sys_apply_prune.c ---- */
 
@@ -85,11 +99,11 @@ int cli_set_prune(struct cli_set *s, struct err *e);
 /* Warns of jobs outside the set that come after a job that was, or would be, deleted. */
 void cli_set_warn_of_followers(const struct cli_set *s, bool is_dry);
 
-/* ---- sys_apply.c; these ignore a failed request ---- */
+/* ---- sys_apply.c; these ignore a failed request; `job` must outlive the window ---- */
 
 /* Warns if runs of the job are queued: they keep the revision that they were submitted with. */
-void cli_warn_of_waiting(struct cli_ctx *ctx, const struct json *job);
+void cli_warn_of_waiting(struct cli_window *w, const struct json *job);
 /* Warns of whatever would keep the job from running, such as a missing image or secret. */
-void cli_warn_of_lacks(struct cli_ctx *ctx, const char *job);
+void cli_warn_of_lacks(struct cli_window *w, const char *job);
 
 #endif

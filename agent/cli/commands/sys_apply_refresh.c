@@ -71,26 +71,28 @@ static int read_lines(void *arg, struct str data, struct err *e)
     return 0;
 }
 
-/* Refreshes `image`, which the document in `body` names. Returns 1 if that is done, also by an
- * earlier call; 0 if the node refuses the document, which a later request reports;
- * or -Exxx. `warning` gets the reason if the upstream could not be asked. */
-static int refresh_image(struct cli_set *s, const char *job, struct str image, struct str body,
-                         struct buf *warning, struct err *e)
+/* A value of cli_set.refreshed. An image that the node refuses is reported by a later request. */
+struct refresh {
+    bool is_done;
+    char image[];
+};
+
+static struct str get_base(const struct cli_document *d)
+{
+    return json_slice(json_get(json_root(d->doc), "code"), "from");
+}
+
+/* `warning` gets the reason if the upstream could not be asked. */
+static int read_refresh(struct cli_set *s, const struct cli_request *req, struct str image,
+                        struct buf *warning, struct err *e)
 {
     __attribute__((cleanup(release_refreshing))) struct refreshing x = {
         .image = image, .rest = BUF_INIT(LINES_BYTES_MAX)
     };
     int status = 0;
 
-    if (map_get(&s->refreshed, image) != NULL) {
-        return 1;
-    }
     cli_progress_init(&x.progress, cli_can_redraw(STDERR_FILENO));
-    const char *target = CLI_TARGET("/v1/jobs/", str_of(job), "/refresh");
-    const struct cli_request req = {
-        .method = "POST", .target = target, .type = "application/json", .body = body
-    };
-    const int rc = cli_stream(s->ctx, &req, read_lines, &x, &status, e);
+    const int rc = cli_stream(s->ctx, req, read_lines, &x, &status, e);
     if (rc != 0) {
         return status / 100 == 4 ? 0 : rc;
     }
@@ -101,52 +103,87 @@ static int refresh_image(struct cli_set *s, const char *job, struct str image, s
         return err_say(e, -EIO, "%s",
                        warning->len != 0 ? buf_cstr(warning) : "the node's answer ends too early");
     }
-    char *key = mem_strndup(image.p, image.n);
-    if (map_add(&s->refreshed, (struct str){ key, image.n }, key) != 0) {
-        mem_free(key);
+    ((struct refresh *)map_get(&s->refreshed, image))->is_done = true;
+    return 0;
+}
+
+static int read_base_refresh(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                             struct err *e)
+{
+    const struct cli_set_item *x = item;
+    const struct str from = get_base(x->document);
+    AUTO_BUF struct buf warning = BUF_INIT(4096);
+
+    if (read_refresh(x->set, req, from, &warning, e) != 0) {
+        return cli_set_blame(x->document, err_prefix(e, "code: base image '%.*s'", STR_ARG(from)),
+                             e);
+    }
+    if (warning.len != 0) {
+        (void)cli_fail(0, "warning: job '%s': base image '%.*s': %s", x->document->name,
+                       STR_ARG(from), buf_cstr(&warning));
+    }
+    return 0;
+}
+
+static int read_image_refresh(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                              struct err *e)
+{
+    const struct cli_set_item *x = item;
+    const struct str image = json_slice(json_root(x->document->doc), "image");
+    AUTO_BUF struct buf warning = BUF_INIT(4096); /* cli_warn_of_lacks() prints it for each job */
+
+    if (read_refresh(x->set, req, image, &warning, e) != 0) {
+        return cli_set_blame(x->document, err_prefix(e, "image '%.*s'", STR_ARG(image)), e);
+    }
+    return 0;
+}
+
+/* Asks the node to refresh `image`, which the document in `body` names, unless it was asked. */
+static int request_refresh(struct cli_set *s, struct cli_document *d, struct str image,
+                           struct str body, cli_window_fn *fn, struct err *e)
+{
+    if (image.n == 0 || map_get(&s->refreshed, image) != NULL) {
+        return 0;
+    }
+    struct refresh *r = mem_zalloc(sizeof *r + image.n);
+    memcpy(r->image, image.p, image.n);
+    if (map_add(&s->refreshed, (struct str){ r->image, image.n }, r) != 0) {
+        mem_free(r);
         return err_set(e, -ENOBUFS, "cannot store the name of an image");
     }
-    return 1;
+    const char *target = CLI_TARGET("/v1/jobs/", str_of(d->name), "/refresh");
+    const struct cli_request req = {
+        .method = "POST", .target = target, .type = "application/json", .body = body
+    };
+    cli_set_send(s, d, &req, fn);
+    return 0;
 }
 
 int cli_set_refresh_base(struct cli_set *s, struct cli_document *d, struct err *e)
 {
-    const struct str from = json_slice(json_get(json_root(d->doc), "code"), "from");
     AUTO_BUF struct buf body = BUF_INIT(CLI_DOCUMENTS_MAX);
-    AUTO_BUF struct buf warning = BUF_INIT(4096);
     struct json_w w;
 
-    if (from.n == 0) {
-        return 0;
-    }
     json_w_begin(&w, &body);
-    json_kv_str(&w, "image", from);
+    json_kv_str(&w, "image", get_base(d));
     json_w_end(&w);
-    const int rc = refresh_image(s, d->name, from, buf_str(&body), &warning, e);
-    if (rc < 0) {
-        return err_prefix(e, "code: base image '%.*s'", STR_ARG(from));
-    }
-    if (warning.len != 0) {
-        (void)cli_fail(0, "warning: job '%s': base image '%.*s': %s", d->name, STR_ARG(from),
-                       buf_cstr(&warning));
-    }
-    d->is_base_refreshed = rc == 1;
-    return 0;
+    return request_refresh(s, d, get_base(d), buf_str(&body), read_base_refresh, e);
 }
 
 int cli_set_refresh_image(struct cli_set *s, struct cli_document *d, struct err *e)
 {
     const struct str image = json_slice(json_root(d->doc), "image");
     AUTO_BUF struct buf body = BUF_INIT(CLI_DOCUMENTS_MAX);
-    AUTO_BUF struct buf warning = BUF_INIT(4096); /* cli_warn_of_lacks() prints it for each job */
     struct json_w w;
 
-    if (image.n == 0) {
-        return 0;
-    }
     json_w_init(&w, &body, false);
     document_write(&w, json_root(d->doc));
-    const int rc = refresh_image(s, d->name, image, buf_str(&body), &warning, e);
-    d->is_refreshed = rc == 1;
-    return rc >= 0 ? 0 : err_prefix(e, "image '%.*s'", STR_ARG(image));
+    return request_refresh(s, d, image, buf_str(&body), read_image_refresh, e);
+}
+
+bool cli_set_is_refreshed(const struct cli_set *s, struct str image)
+{
+    const struct refresh *r = map_get(&s->refreshed, image);
+
+    return r != NULL && r->is_done;
 }

@@ -10,6 +10,7 @@ void cli_set_init(struct cli_set *s, struct cli_ctx *ctx)
     *s = (struct cli_set){ .ctx = ctx,
                            .began_ms = sys_mono_ms(),
                            .installs = BUF_INIT(SIZE_MAX / 2) };
+    cli_window_init(&s->window, ctx);
     list_init(&s->documents);
     list_init(&s->order);
     list_init(&s->registered);
@@ -38,6 +39,19 @@ void cli_set_release(struct cli_set *s)
     map_release(&s->jobs);
     buf_release(&s->installs);
     map_release_with_values(&s->refreshed);
+}
+
+void cli_set_send(struct cli_set *s, struct cli_document *d, const struct cli_request *req,
+                  cli_window_fn *fn)
+{
+    const struct cli_set_item item = { s, d };
+
+    (void)cli_window_add(&s->window, req, fn, &item, sizeof item);
+}
+
+int cli_set_blame(const struct cli_document *d, int rc, struct err *e)
+{
+    return rc == 0 ? 0 : err_prefix(e, "%s: job '%s'", d->file, d->name);
 }
 
 void cli_set_write_age(const struct cli_set *s, struct buf *headers)

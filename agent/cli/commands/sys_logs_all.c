@@ -3,19 +3,22 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/cli/sys_cli.h"
+#include "agent/cli/sys_window.h"
 #include "common/ids.h"
 
 enum {
     RUNS_MAX = 4 * 1000 * 1000,
     FLUSH_BYTES = 64 * 1024,
+    /* A longer log is not requested ahead: it may not fit into its socket's buffers, and the node
+     * breaks off a response that is not read. */
+    AHEAD_BYTES = 32 * 1024,
     ATTEMPTS_LISTED = 32, /* the node lists only the last attempts of a run */
 };
 
 struct listed_run {
     struct ulid id;
     uint32_t attempts;
-    bool is_lost;
+    bool is_lost, is_long;
 };
 
 struct printing {
@@ -26,6 +29,14 @@ struct printing {
     uint64_t bytes;     /* of all logs so far */
     bool is_incomplete; /* a warning has named what is missing */
     bool is_closed;     /* a write to stdout has failed */
+    bool is_stopped;    /* no further log can be printed */
+};
+
+struct log_request {
+    struct printing *printing;
+    struct ulid run;
+    uint32_t attempt;
+    bool may_be_lost;
 };
 
 static int collect_runs(struct cli_ctx *ctx, const struct json *page, void *arg, struct err *e)
@@ -36,6 +47,8 @@ static int collect_runs(struct cli_ctx *ctx, const struct json *page, void *arg,
     for (const struct json *run = json_first(page, "runs"); run != NULL; run = run->next) {
         struct listed_run listed = { .attempts = (uint32_t)json_count(run, "attempt"),
                                      .is_lost = str_eqs(json_slice(run, "reason"), "node_lost") };
+        listed.is_long =
+            json_count(run, "log_bytes") + json_count(run, "output_bytes") > AHEAD_BYTES;
         if (json_get(json_get(run, "batch"), "counts") != NULL) {
             continue; /* a batch's log consists of its runs' logs */
         }
@@ -96,30 +109,32 @@ static bool is_attempt_lost(struct cli_ctx *ctx, const char *run, uint32_t attem
     return listed < ATTEMPTS_LISTED;
 }
 
-/* Returns false if no further log can be printed either. */
-static bool print_attempt(struct cli_ctx *ctx, struct printing *p, uint32_t attempt,
-                          bool may_be_lost)
+static int print_attempt(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                         struct err *e)
 {
+    const struct log_request *log = item;
+    struct printing *p = log->printing;
     const uint64_t before = p->bytes;
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    struct err e;
+    const uint32_t attempt = log->attempt;
     int status = 0;
 
-    (void)buf_addf(&target, "/v1/runs/%s/logs?%sattempt=%u", p->run, p->query, attempt);
-    const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
-    const int rc = cli_stream(ctx, &req, print_lines, p, &status, &e);
+    if (p->is_stopped) {
+        return 0;
+    }
+    ulid_format(log->run, p->run);
+    const int rc = cli_stream(ctx, req, print_lines, p, &status, e);
     if (p->is_in_line && !p->is_closed) {
-        (void)print_lines(p, STR("\n"), &e);
+        (void)print_lines(p, STR("\n"), e);
     }
     if (p->is_closed || (rc != 0 && (status == 0 || status == 400 || status == 401))) {
-        (void)cli_fail(0, "stopped at run %s: %s", p->run, e.text);
-        return false;
+        p->is_stopped = true;
+        return cli_fail(CLI_EXIT_FAILED, "stopped at run %s: %s", p->run, e->text);
     }
     if (rc != 0) {
         p->is_incomplete = true;
         (void)cli_fail(0, "the log of run %s, attempt %u, is %s: %s", p->run, attempt,
-                       status == 200 ? "incomplete" : "missing", e.text);
-    } else if (may_be_lost && p->bytes == before && is_attempt_lost(ctx, p->run, attempt)) {
+                       status == 200 ? "incomplete" : "missing", e->text);
+    } else if (log->may_be_lost && p->bytes == before && is_attempt_lost(ctx, p->run, attempt)) {
         p->is_incomplete = true;
         (void)cli_fail(
             0,
@@ -127,21 +142,37 @@ static bool print_attempt(struct cli_ctx *ctx, struct printing *p, uint32_t atte
             "failover skipped that number",
             p->run, attempt);
     }
-    return true;
+    return 0;
+}
+
+static void request_logs(struct cli_window *w, struct printing *p, const struct listed_run *run)
+{
+    for (uint32_t attempt = 1; attempt <= run->attempts; attempt++) {
+        const struct log_request log = { p, run->id, attempt,
+                                         attempt < run->attempts || run->is_lost };
+        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+        (void)buf_addf(&target, "/v1/runs/%s/logs?%sattempt=%u", ULID_TEXT(run->id), p->query,
+                       attempt);
+        const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
+        if (run->is_long) {
+            (void)cli_window_finish(w, NULL);
+        }
+        (void)cli_window_add(w, &req, print_attempt, &log, sizeof log);
+    }
 }
 
 static int print_runs(struct cli_ctx *ctx, struct printing *p)
 {
     struct listed_run listed;
+    struct cli_window w;
 
-    for (size_t end = p->runs.len; end != 0; end -= sizeof listed) {
+    cli_window_init(&w, ctx);
+    for (size_t end = p->runs.len; end != 0 && !p->is_stopped; end -= sizeof listed) {
         memcpy(&listed, p->runs.data + end - sizeof listed, sizeof listed);
-        ulid_format(listed.id, p->run);
-        for (uint32_t attempt = 1; attempt <= listed.attempts; attempt++) {
-            if (!print_attempt(ctx, p, attempt, attempt < listed.attempts || listed.is_lost)) {
-                return CLI_EXIT_FAILED;
-            }
-        }
+        request_logs(&w, p, &listed);
+    }
+    if (cli_window_finish(&w, NULL) != 0) {
+        return CLI_EXIT_FAILED;
     }
     if (p->bytes == 0 && !p->is_incomplete && str_starts(str_of(p->query), "stream=stderr")) {
         (void)cli_fail(0, "nothing on stderr; --both prints stdout too");

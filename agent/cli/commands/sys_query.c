@@ -4,7 +4,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "agent/cli/sys_cli.h"
+#include "agent/cli/sys_window.h"
 #include "agent/image/image.h"
 #include "common/form.h"
 #include "common/ids.h"
@@ -230,10 +230,30 @@ const char *cli_find_run_filter(const struct cli_args *args)
     return NULL;
 }
 
+struct removal {
+    char id[64];
+    const char *word;
+};
+
+static int print_removal(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                         struct err *e)
+{
+    const struct removal *r = item;
+
+    if (cli_call_as(ctx, req, NULL, NULL, e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s: %s", r->word, e->text);
+    }
+    if (ctx->view.format != CLI_FORMAT_QUIET) {
+        cli_text_line(&ctx->out, "%s removed", r->id);
+    }
+    return 0;
+}
+
 /* Prints the ids that it deletes, because a word such as "last" names another run afterwards. */
 static int remove_runs(struct cli_ctx *ctx)
 {
     const struct cli_args *a = &ctx->args;
+    struct cli_window w;
     int code = CLI_EXIT_OK;
 
     if (strcmp(a->pos[0], "rm") != 0) {
@@ -244,22 +264,24 @@ static int remove_runs(struct cli_ctx *ctx)
         cli_args_has(a, "since") || cli_args_has(a, "count")) {
         return cli_fail(CLI_EXIT_USAGE, "'agent runs rm' takes RUN ..., and no filters");
     }
+    cli_window_init(&w, ctx);
     for (size_t i = 1; i < a->pos_len; i++) {
-        char id[64] = "";
+        struct removal r = { .word = a->pos[i] };
         struct err e;
         /* A pattern or an unset shell variable would resolve to the newest run of any job. */
         const bool is_vague = strchr(a->pos[i], '*') != NULL || a->pos[i][0] == '\0' ||
                               strcmp(a->pos[i], "job/") == 0;
         const int rc = is_vague ? err_say(&e, -EINVAL, "name one run, by its id")
-                                : cli_resolve_run_exactly(ctx, a->pos[i], id, sizeof id, &e);
-        const char *target = CLI_TARGET("/v1/runs/", str_of(id), "");
-        if (rc != 0 || cli_call(ctx, "DELETE", target, STR(""), NULL, NULL, &e) != 0) {
-            code = cli_fail(CLI_EXIT_FAILED, "%s: %s", a->pos[i], e.text);
-        } else if (ctx->view.format != CLI_FORMAT_QUIET) {
-            cli_text_line(&ctx->out, "%s removed", id);
+                                : cli_resolve_run_in_window(&w, r.word, r.id, sizeof r.id, &e);
+        const char *target = CLI_TARGET("/v1/runs/", str_of(r.id), "");
+        const struct cli_request req = cli_json_request("DELETE", target, STR(""));
+        if (rc != 0) {
+            code = cli_fail(CLI_EXIT_FAILED, "%s: %s", r.word, e.text);
+        } else {
+            (void)cli_window_add(&w, &req, print_removal, &r, sizeof r);
         }
     }
-    return cli_print(ctx, code);
+    return cli_print(ctx, cli_window_finish(&w, NULL) != 0 ? CLI_EXIT_FAILED : code);
 }
 
 int cli_cmd_runs(struct cli_ctx *ctx)
@@ -325,6 +347,7 @@ static int retry_all(struct cli_ctx *ctx)
 {
     AUTO_BUF struct buf ids = BUF_INIT(8ULL * CLI_ANSWER_MAX);
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    struct cli_window w;
     struct cli_pages p;
     struct err e;
     int code = CLI_EXIT_OK;
@@ -333,11 +356,13 @@ static int retry_all(struct cli_ctx *ctx)
     if (cli_each_page(ctx, &p, keep_ids, &ids, &e) < 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
+    cli_window_init(&w, ctx);
     for (size_t at = 0; at < ids.len && !ctx->closed; at += strlen(ids.data + at) + 1) {
-        code = cli_print(
-            ctx, cli_run_post(ctx, ids.data + at, ids.data + at, "retry") ? code : CLI_EXIT_FAILED);
+        cli_run_post(&w, ids.data + at, ids.data + at, "retry");
+        code = cli_print(ctx, code);
     }
-    return ctx->has_partial_list ? CLI_EXIT_FAILED : code;
+    const bool has_failed = cli_window_finish(&w, NULL) != 0 || ctx->has_partial_list;
+    return cli_print(ctx, has_failed ? CLI_EXIT_FAILED : code);
 }
 
 int cli_cmd_failed(struct cli_ctx *ctx)
@@ -345,9 +370,7 @@ int cli_cmd_failed(struct cli_ctx *ctx)
     const struct cli_args *a = &ctx->args;
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct cli_pages p;
-    struct err e;
     bool all = cli_args_has(a, "all");
-    int code = CLI_EXIT_OK;
 
     if (a->pos_len == 0 || (strcmp(a->pos[0], "ls") == 0 && a->pos_len == 1)) {
         failed_pages(ctx, &target, &p);
@@ -357,18 +380,7 @@ int cli_cmd_failed(struct cli_ctx *ctx)
     if (strcmp(a->pos[0], "retry") != 0 || all == (a->pos_len > 1)) {
         return cli_fail(CLI_EXIT_USAGE, "agent failed takes ls, retry RUN ..., or retry --all");
     }
-    if (all) {
-        return retry_all(ctx);
-    }
-    for (size_t i = 1; i < a->pos_len; i++) {
-        char run[64];
-        if (cli_resolve_run(ctx, a->pos[i], run, sizeof run, &e) != 0) {
-            code = cli_fail(CLI_EXIT_FAILED, "%s: %s", a->pos[i], e.text);
-        } else if (!cli_run_post(ctx, run, run, "retry")) {
-            code = CLI_EXIT_FAILED;
-        }
-    }
-    return cli_print(ctx, code);
+    return all ? retry_all(ctx) : cli_post_to_runs(ctx, 1, "retry");
 }
 
 typedef int remove_fn(struct cli_ctx *ctx, const char *name, struct err *e);
@@ -657,6 +669,17 @@ int cli_resolve_run_exactly(struct cli_ctx *ctx, const char *word, char *dst, si
                          "a node does not answer, so '%s' may mean another run than %s: name "
                          "the run by its whole id",
                          word, dst);
+}
+
+int cli_resolve_run_in_window(struct cli_window *w, const char *word, char *dst, size_t cap,
+                              struct err *e)
+{
+    struct ulid id;
+
+    if (ulid_parse(str_of(word), &id) != 0) {
+        (void)cli_window_finish(w, NULL);
+    }
+    return cli_resolve_run_exactly(w->ctx, word, dst, cap, e);
 }
 
 /* Prints a run and its pipeline. The tree of the runs that caused it or that it caused follows, if

@@ -154,9 +154,12 @@ int cli_cmd_rollback(struct cli_ctx *ctx)
     const struct json *job = json_get(json_root(answer), "job");
     cli_view_rollback(&ctx->view, json_root(before)->child, json_root(answer));
     const int code = cli_print(ctx, CLI_EXIT_OK);
+    struct cli_window w;
+    cli_window_init(&w, ctx);
     if (json_flag(json_root(answer), "changed")) {
-        cli_warn_of_waiting(ctx, job);
+        cli_warn_of_waiting(&w, job);
     }
-    cli_warn_of_lacks(ctx, json_text(job, "name"));
+    cli_warn_of_lacks(&w, json_text(job, "name"));
+    (void)cli_window_finish(&w, NULL);
     return code;
 }

@@ -11,6 +11,7 @@
 #include "common/docker.h"
 #include "common/form.h"
 #include "common/insist.h"
+#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -188,11 +189,11 @@ static bool is_job(struct cli_ctx *ctx, struct str name)
 
 /* Builds the request's target and, for an image, the job document. The document goes into the query
  * if there is a payload; otherwise it is the body. */
-static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, struct buf *document,
-                   struct err *e)
+static int address(struct cli_ctx *ctx, bool is_for_job, bool has_payload, struct buf *target,
+                   struct buf *document, struct err *e)
 {
     struct str name = str_of(ctx->args.pos[0]);
-    if (is_job(ctx, name)) {
+    if (is_for_job) {
         const char *flag = cli_submit_image_flag(&ctx->args);
         if (flag != NULL) {
             return err_say(e, -EINVAL,
@@ -276,12 +277,15 @@ static void add_payload_name(const struct cli_args *a, const char *of_file, stru
     }
 }
 
+struct submitted {
+    struct json_doc *run;
+    bool is_refused; /* so no run was made */
+    bool is_job_unknown;
+};
+
 static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
-                const struct buf *document, struct json_doc **ret_doc, struct err *e)
+                const struct buf *document, struct submitted *ret, struct err *e)
 {
-    /* Use a new connection: on a reused one, a request whose response is lost would be sent again.
-     */
-    AUTO_HTTP struct cli_http *h = NULL;
     AUTO_BUF struct buf headers = BUF_INIT(8 * 1024);
     AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
     bool has_payload = load->fd >= 0 || load->text.p != NULL;
@@ -289,9 +293,6 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
     int rc = cli_submit_headers(ctx, 0, &headers, e);
     if (has_payload) {
         add_payload_name(&ctx->args, load->name, &headers);
-    }
-    if (rc == 0) {
-        rc = cli_http_new(ctx, &h, e);
     }
     if (rc != 0) {
         return rc;
@@ -312,15 +313,19 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
         req.length = load->length;
     }
     int status = 0;
-    rc = cli_http_call(h, &req, &answer, &status, e);
+    ret->is_refused = false;
+    rc = cli_http_call(ctx->http, &req, &answer, &status, e);
     cli_progress_clear(load->progress);
     if (rc != 0) {
         return rc;
     }
     if (status != 200 && status != 202) {
         struct err said;
-        rc = cli_problem(status, buf_str(&answer), NULL, &said);
-        bool unknown = strstr(buf_cstr(&answer), "\"unknown_image\"") != NULL;
+        char code[64];
+        rc = cli_problem(status, buf_str(&answer), code, &said);
+        ret->is_refused = status / 100 == 4;
+        ret->is_job_unknown = strcmp(code, "unknown_job") == 0;
+        bool unknown = strcmp(code, "unknown_image") == 0;
         bool bare = unknown && !str_starts(str_of(target), "/v1/jobs/") &&
                     !cli_is_image(str_of(ctx->args.pos[0]));
         const char *data = cli_args_value(&ctx->args, "data");
@@ -329,11 +334,44 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
                        detach ? "; '-d " : "", detach ? data : "",
                        detach ? "' sends that text as the payload: leave out -d" : "");
     }
-    if (json_parse(buf_cstr(&answer), answer.len, NULL, ret_doc, e) != 0) {
+    if (json_parse(buf_cstr(&answer), answer.len, NULL, &ret->run, e) != 0) {
         (void)err_prefix(e, "the node's answer");
         return -EPROTO;
     }
     return 0;
+}
+
+static int submit_to(struct cli_ctx *ctx, bool is_for_job, struct payload *load,
+                     struct submitted *ret, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+    AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
+    const bool has_payload = load->fd >= 0 || load->text.p != NULL;
+    const int rc = address(ctx, is_for_job, has_payload, &target, &document, e);
+
+    *ret = (struct submitted){ .is_refused = true };
+    return rc == 0 ? post(ctx, load, buf_cstr(&target), &document, ret, e) : rc;
+}
+
+/* A payload that can be sent twice goes to the job at once. Only after a refusal is the node asked
+ * whether the name means an image. */
+static int submit_by_name(struct cli_ctx *ctx, struct payload *load, struct submitted *ret,
+                          struct err *e)
+{
+    const struct str name = str_of(ctx->args.pos[0]);
+
+    if (cli_is_image(name) || (load->fd >= 0 && !load->has_length)) {
+        return submit_to(ctx, is_job(ctx, name), load, ret, e);
+    }
+    const int rc = submit_to(ctx, true, load, ret, e);
+    if (!ret->is_refused || (!ret->is_job_unknown && is_job(ctx, name))) {
+        return rc;
+    }
+    if (load->fd >= 0 && !load->in_place && lseek(load->fd, -(off_t)load->sent, SEEK_CUR) < 0) {
+        return err_set(e, -errno, "cannot read the payload");
+    }
+    load->sent = 0;
+    return submit_to(ctx, false, load, ret, e);
 }
 
 static int submit(struct cli_ctx *ctx, bool wait, struct cli_progress *progress,
@@ -342,15 +380,14 @@ static int submit(struct cli_ctx *ctx, bool wait, struct cli_progress *progress,
     struct payload load = {
         .fd = -1, .rest_fd = -1, .held = BUF_INIT(HELD_MAX + 1), .progress = progress
     };
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
-    AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
+    struct submitted submitted = {};
     int rc = open_payload(ctx, wait, &load, e);
-    if (rc == 0) {
-        rc = address(ctx, load.fd >= 0 || load.text.p != NULL, &target, &document, e);
+
+    if (rc == 0 && wait && !cli_args_has(&ctx->args, "pipeline")) {
+        cli_http_open_spare(ctx); /* for the second stream */
     }
-    if (rc == 0) {
-        rc = post(ctx, &load, buf_cstr(&target), &document, ret_doc, e);
-    }
+    rc = rc == 0 ? submit_by_name(ctx, &load, &submitted, e) : rc;
+    *ret_doc = submitted.run;
     fd_close(load.fd);
     fd_close(load.rest_fd);
     buf_release(&load.held);
@@ -395,7 +432,8 @@ static int check_options(struct cli_ctx *ctx)
     return CLI_EXIT_OK;
 }
 
-static int await_result(struct cli_ctx *ctx, const char *id, struct cli_progress *progress)
+static int await_result(struct cli_ctx *ctx, const char *id, struct json_doc **record,
+                        struct cli_progress *progress)
 {
     const char *dir = cli_args_value(&ctx->args, "to");
     struct err e;
@@ -407,7 +445,7 @@ static int await_result(struct cli_ctx *ctx, const char *id, struct cli_progress
     if (cli_args_has(&ctx->args, "pipeline")) {
         return cli_wait_pipeline(ctx, id, signals, progress);
     }
-    const int code = cli_wait_run(ctx, id, signals, progress);
+    const int code = cli_wait_run(ctx, id, TAKE(*record), signals, progress);
     if (code != CLI_EXIT_OK || dir == NULL) {
         return code;
     }
@@ -466,7 +504,7 @@ int cli_cmd_submit(struct cli_ctx *ctx)
                         "this idempotency key has started run %s, which was deleted", id);
     }
     if (wait) {
-        return await_result(ctx, id, &progress);
+        return await_result(ctx, id, &doc, &progress);
     }
     if (ctx->view.format == CLI_FORMAT_TABLE) {
         ctx->view.format = CLI_FORMAT_QUIET; /* print only the id, for scripts */

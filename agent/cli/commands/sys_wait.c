@@ -1,11 +1,11 @@
 /*
  * submit --wait and wait: follow a run to its end.
  *
- * Two connections stream the run's stdout and stderr. A third one polls its state, for the progress
- * line and at the end. A broken stream resumes where it stopped, so the command survives a restart
- * of the agent. Each request names one attempt, so that the bytes of two attempts are never joined;
- * when a failed attempt is retried, both streams start over. A pipe that has got a part of the
- * failed attempt's stdout gets no more, and the command fails when the run has ended.
+ * Two connections stream the run's stdout and stderr. Its state is polled for the progress line, on
+ * a third one, and at the end. A broken stream resumes where it stopped, so the command survives a
+ * restart of the agent. Each request names one attempt, so that the bytes of two attempts are never
+ * joined; when a failed attempt is retried, both streams start over. A pipe that has got a part of
+ * the failed attempt's stdout gets no more, and the command fails when the run has ended.
  *
  * A workflow's step must not fail for that, and its stdout may be data or a log that other steps
  * share. So unless stdout is a terminal, that stream is requested only when the run has ended.
@@ -19,6 +19,7 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/backoff.h"
+#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -36,9 +37,9 @@ struct wait;
 /* The state of copying one of the run's two streams, stdout or stderr, to ours. */
 struct follow {
     struct wait *w;
-    struct cli_http *h;
-    const char *path; /* e.g. "output?follow=1" */
-    int fd;           /* stdout or stderr */
+    struct cli_http *h; /* while the state is FOLLOW_OPEN; it may stay after that */
+    const char *path;   /* e.g. "output?follow=1" */
+    int fd;             /* stdout or stderr */
     enum follow_state state;
     uint64_t seen; /* bytes of this attempt that have been written */
     uint64_t skip; /* bytes at the start of this response that were already written */
@@ -114,7 +115,8 @@ static void follow_open(struct follow *f)
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
     f->skip = f->seen;
     f->after_end = f->w->run != NULL && cli_run_ended(json_root(f->w->run));
-    if (cli_http_begin(f->h, &req, &e) == 0) {
+    if ((f->h != NULL || cli_http_take(f->w->ctx, &f->h, &e) == 0) &&
+        cli_http_begin(f->h, &req, &e) == 0) {
         f->state = FOLLOW_OPEN;
     } else {
         follow_later(f);
@@ -169,15 +171,18 @@ static bool check_attempt(struct wait *w)
 
 static void follow_ended(struct follow *f, int rc)
 {
+    const int status = cli_http_status(f->h);
+
     f->state = FOLLOW_DONE;
+    cli_http_put_back(TAKE(f->h));
     if (f->w->broken != 0) {
         return;
     }
-    if (rc == 1 && cli_http_status(f->h) == 200) {
+    if (rc == 1 && status == 200) {
         f->failures = 0;
         return;
     }
-    if (rc == 1 && f->after_end && cli_http_status(f->h) != 401) {
+    if (rc == 1 && f->after_end && status != 401) {
         /* The node refused the stream of an ended run. is_over() requests stdout once more if the
          * run succeeded with more output than was copied. */
         return;
@@ -380,7 +385,9 @@ static int leave(struct wait *w)
 
 static int follow_to_end(struct wait *w)
 {
-    look(w);
+    if (w->run == NULL) {
+        look(w);
+    }
     (void)check_attempt(w);
     while (!is_over(w)) {
         turn(w);
@@ -462,37 +469,36 @@ void cli_unblock_signals(void)
     (void)sigprocmask(SIG_UNBLOCK, &set, NULL);
 }
 
-static int prepare(struct wait *w, struct err *e)
+static void prepare(struct wait *w)
 {
     static const char *const paths[] = { "output?follow=1", "logs?follow=1&stream=stderr" };
-    int rc = 0;
+
     w->is_step = cli_args_has(&w->ctx->args, "step");
     if (w->is_step && !cli_is_tty(STDOUT_FILENO)) {
         w->is_stdout_deferred = true;
         w->streams[0].state = FOLLOW_DONE;
     }
     cli_http_stop_on(w->ctx->http, w->signals); /* so that Ctrl-C works while a node hangs */
-    for (size_t i = 0; i < 2 && rc == 0; i++) {
-        struct follow *f = &w->streams[i];
-        f->path = paths[i];
-        f->fd = i == 0 ? STDOUT_FILENO : STDERR_FILENO;
-        rc = cli_http_new(w->ctx, &f->h, e);
+    for (size_t i = 0; i < 2; i++) {
+        w->streams[i].path = paths[i];
+        w->streams[i].fd = i == 0 ? STDOUT_FILENO : STDERR_FILENO;
     }
-    return rc;
 }
 
-int cli_wait_run(struct cli_ctx *ctx, const char *id, int signals, struct cli_progress *progress)
+int cli_wait_run(struct cli_ctx *ctx, const char *id, struct json_doc *record, int signals,
+                 struct cli_progress *progress)
 {
-    struct err e;
     struct wait w = { .ctx = ctx,
                       .id = id,
                       .progress = progress,
                       .streams = { { .w = &w }, { .w = &w } },
                       .signals = signals,
                       .stdout_mark = cli_mark_output(),
-                      .contact.heard_ms = sys_mono_ms() };
-    int rc = prepare(&w, &e);
-    int code = rc == 0 ? follow_to_end(&w) : cli_fail(CLI_EXIT_AGENT, "%s", e.text);
+                      .contact = { .heard_ms = sys_mono_ms(), .polled_ms = sys_mono_ms() },
+                      .run = record };
+
+    prepare(&w);
+    const int code = follow_to_end(&w);
     for (size_t i = 0; i < 2; i++) {
         w.streams[i].h = cli_http_free(w.streams[i].h);
     }
@@ -513,6 +519,7 @@ int cli_cmd_wait(struct cli_ctx *ctx)
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
     cli_progress_init(&progress, shown);
+    cli_http_open_spare(ctx);
     if (cli_resolve_run_exactly(ctx, ctx->args.pos[0], id, sizeof id, &e) != 0) {
         return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
     }
@@ -528,5 +535,5 @@ int cli_cmd_wait(struct cli_ctx *ctx)
     }
     return cli_batch_counts(json_root(run)) != NULL
                ? cli_wait_batch(ctx, id, STR(""), -1, &progress)
-               : cli_wait_run(ctx, id, -1, &progress);
+               : cli_wait_run(ctx, id, TAKE(run), -1, &progress);
 }

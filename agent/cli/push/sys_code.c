@@ -209,7 +209,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
         .suggests_install = json_given(code, "install") == NULL,
         .dry = cli_args_has(&ctx->args, "dry-run"),
     };
-    struct cli_upload to = { .ctx = ctx, .ref = ret->image };
+    struct cli_upload to = { .ctx = ctx, .ref = ret->image, .saves_requests = true };
     cli_progress_init(&to.progress, cli_can_redraw(STDERR_FILENO));
     if (cli_push_folder(&to, &args, &pushed, e) != 0) {
         return err_prefix(e, "code");

@@ -46,7 +46,7 @@ struct cli_layer {
 int cli_layer_measure(const struct cli_layer *layer, struct image_blob *ret, struct err *e);
 
 struct cli_upload;
-/* Sends the layer unless the repository has it. Fails if a file has changed since the scan. */
+/* Sends the layer. Fails if a file has changed since the scan. */
 int cli_layer_upload(const struct cli_layer *layer, const struct image_blob *blob,
                      struct cli_upload *to, struct err *e);
 

@@ -185,12 +185,8 @@ int cli_layer_upload(const struct cli_layer *layer, const struct image_blob *blo
                      struct cli_upload *to, struct err *e)
 {
     struct reader r = reader_of(layer);
-    bool there = false;
-    int rc = cli_upload_has(to, &blob->digest, &there, e);
+    const int rc = cli_upload_blob(to, &blob->digest, blob->size, reader_read, &r, e);
 
-    if (rc == 0 && !there) {
-        rc = cli_upload_blob(to, &blob->digest, blob->size, reader_read, &r, e);
-    }
     reader_release(&r);
     return rc;
 }

@@ -91,7 +91,7 @@ static int follow_run(const struct step_args *x, const char *id, struct err *e)
     (void)cli_fail(0, "job '%s': installing its dependencies in run %s", x->args->job, id);
     (void)dup2(STDERR_FILENO, STDOUT_FILENO);
     x->to->ctx->is_stdout_log = true;
-    const int code = cli_wait_run(x->to->ctx, id, signals, &x->to->progress);
+    const int code = cli_wait_run(x->to->ctx, id, NULL, signals, &x->to->progress);
     x->to->ctx->is_stdout_log = false;
     (void)dup2(own_stdout, STDOUT_FILENO);
     cli_unblock_signals();
@@ -119,7 +119,9 @@ static int run_command(const struct step_args *x, const struct json *base, char 
                    x->tag_prefix, sys_random_u64(), sys_random_u64());
     int rc = cli_image_add(&image, base, &x->inputs_blob, 1, x->args->workdir, STR(""), e);
     rc = rc != 0 ? rc : cli_image_finish(&image, e);
-    rc = rc != 0 ? rc : cli_layer_upload(&x->inputs, &x->inputs_blob, x->to, e);
+    bool is_there = false;
+    rc = rc != 0 ? rc : cli_upload_has(x->to, &x->inputs_blob.digest, &is_there, e);
+    rc = rc != 0 || is_there ? rc : cli_layer_upload(&x->inputs, &x->inputs_blob, x->to, e);
     rc = rc != 0 ? rc : cli_image_send(&image, x->to, ref.tag, e);
     if (rc != 0) {
         return rc;

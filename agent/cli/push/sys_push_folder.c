@@ -140,14 +140,26 @@ static int check_limits(const struct pushing *p, const struct json *limits, stru
 /* This comes before an install, because the user may edit the files meanwhile. */
 static int send_layers(struct pushing *p, const struct cli_push_folder_args *args, struct err *e)
 {
-    int rc = 0;
+    bool is_there[CLI_FOLDER_LAYERS_MAX] = {};
+    struct cli_window w;
 
-    for (size_t i = 0; rc == 0 && i < p->layers_len; i++) {
+    for (size_t i = 0; i < p->layers_len; i++) {
         const struct cli_layer layer = layer_of(p, i);
         if (cli_layer_measure(&layer, &p->layers[i], e) != 0) {
             return err_prefix(e, "folder '%s'", args->dir);
         }
-        rc = args->dry ? 0 : cli_layer_upload(&layer, &p->layers[i], p->to, e);
+    }
+    if (args->dry) {
+        return 0;
+    }
+    cli_window_init(&w, p->to->ctx);
+    for (size_t i = 0; i < p->layers_len; i++) {
+        cli_upload_ask(p->to, &w, &p->layers[i].digest, &is_there[i]);
+    }
+    int rc = cli_window_finish(&w, e);
+    for (size_t i = 0; rc == 0 && i < p->layers_len; i++) {
+        const struct cli_layer layer = layer_of(p, i);
+        rc = is_there[i] ? 0 : cli_layer_upload(&layer, &p->layers[i], p->to, e);
     }
     cli_progress_clear(&p->to->progress);
     return rc;

@@ -3,24 +3,45 @@
 
 #include <errno.h>
 
-enum { TARGET_MAX = 4096 };
+enum {
+    TARGET_MAX = 4096,
+    SMALL_BYTES = 512 * 1024, /* takes about as long to send as a question to a distant node */
+};
 
-int cli_upload_has(struct cli_upload *u, const struct digest *d, bool *ret_there, struct err *e)
+static int read_presence(struct cli_ctx *ctx, const struct cli_request *req, const void *item,
+                         struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+    bool *ret_there = *(bool *const *)item;
     AUTO_BUF struct buf answer = BUF_INIT(64 * 1024);
     int status = 0;
-    (void)buf_addf(&target, "/v2/%s/blobs/%s", u->ref.repository, DIGEST_TEXT(d));
-    const struct cli_request req = { .method = "HEAD", .target = buf_cstr(&target) };
-    int rc = cli_http_call(u->ctx->http, &req, &answer, &status, e);
+    int rc = cli_http_call(ctx->http, req, &answer, &status, e);
     /* A response to HEAD has no error text. So a 403 is ignored here, and the upload reports the
      * reason. */
     if (rc == 0 && status != 200 && status != 404 && status != 403) {
         return cli_problem(status, buf_str(&answer), NULL, e);
     }
-    u->blobs++;
     *ret_there = status == 200;
     return rc;
+}
+
+void cli_upload_ask(struct cli_upload *u, struct cli_window *w, const struct digest *d,
+                    bool *ret_there)
+{
+    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+
+    (void)buf_addf(&target, "/v2/%s/blobs/%s", u->ref.repository, DIGEST_TEXT(d));
+    const struct cli_request req = { .method = "HEAD", .target = buf_cstr(&target) };
+    u->blobs++;
+    (void)cli_window_add(w, &req, read_presence, &ret_there, sizeof ret_there);
+}
+
+int cli_upload_has(struct cli_upload *u, const struct digest *d, bool *ret_there, struct err *e)
+{
+    struct cli_window w;
+
+    cli_window_init(&w, u->ctx);
+    cli_upload_ask(u, &w, d, ret_there);
+    return cli_window_finish(&w, e);
 }
 
 /* Asks the registry to start the upload of blob d. Sets *ret_mounted if the node already had it in
@@ -91,11 +112,14 @@ int cli_upload_blob(struct cli_upload *u, const struct digest *d, uint64_t size,
     struct sending s = { .upload = u, .source = source, .source_arg = source_arg, .total = size };
     bool mounted = false;
     int status = 0;
-    int rc = open_upload(u, d, &location, &mounted, e);
+    const bool is_at_once = u->saves_requests && size <= SMALL_BYTES;
+    int rc = is_at_once ? buf_addf(&location, "/v2/%s/blobs/uploads/?digest=%s", u->ref.repository,
+                                   DIGEST_TEXT(d))
+                        : open_upload(u, d, &location, &mounted, e);
     if (rc != 0 || mounted) {
         return rc;
     }
-    const struct cli_request req = { .method = "PUT",
+    const struct cli_request req = { .method = is_at_once ? "POST" : "PUT",
                                      .target = buf_cstr(&location),
                                      .type = "application/octet-stream",
                                      .source = with_progress,
@@ -127,7 +151,8 @@ static ssize_t text_source(void *arg, void *data, size_t n, struct err *e)
 int cli_upload_text(struct cli_upload *u, const struct digest *d, struct str text, struct err *e)
 {
     bool there = false;
-    const int rc = cli_upload_has(u, d, &there, e);
+    /* The config of an image with a new layer is new too. */
+    const int rc = u->saves_requests && u->blobs_new != 0 ? 0 : cli_upload_has(u, d, &there, e);
     return rc != 0 || there ? rc : cli_upload_blob(u, d, text.n, text_source, &text, e);
 }
 
