@@ -578,6 +578,8 @@ void cli_dependencies(void (*fn)(void *arg, const char *name, const char *versio
  * The cli_wait_ functions take it as `signals`, and then cancel what they wait for on a signal or a
  * closed stdout. With -1 they cancel nothing. */
 int cli_catch_signals(struct err *e);
+/* Adds SIGHUP and SIGQUIT to those signals, unless they are ignored, as under nohup. */
+void cli_catch_hangup(int signals);
 void cli_unblock_signals(void);
 /* Waits for the end of the run's pipeline, and prints the outputs of its last steps
  * (sys_pipeline.c). Returns the exit code. */

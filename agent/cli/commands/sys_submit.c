@@ -442,6 +442,9 @@ static int await_result(struct cli_ctx *ctx, const char *id, struct json_doc **r
     if (signals < 0) {
         return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
     }
+    if (cli_args_has(&ctx->args, "step")) {
+        cli_catch_hangup(signals); /* the workflow tool deletes the step's outputs then */
+    }
     if (cli_args_has(&ctx->args, "pipeline")) {
         return cli_wait_pipeline(ctx, id, signals, progress);
     }

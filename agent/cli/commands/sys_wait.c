@@ -19,6 +19,7 @@
 
 #include "agent/cli/sys_cli.h"
 #include "common/backoff.h"
+#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -197,9 +198,9 @@ static void on_signal(struct wait *w)
     if (sys_read(w->signals, &info, sizeof(info)) != (ssize_t)sizeof(info)) {
         return;
     }
-    if (info.ssi_signo == SIGTERM && w->interrupted == SIGTERM && w->cancelled_ms != 0 &&
+    if (info.ssi_signo != SIGINT && w->interrupted == (int)info.ssi_signo && w->cancelled_ms != 0 &&
         sys_mono_ms() < w->cancelled_ms + CLI_CANCEL_MS) {
-        return; /* timeout(1) sends its signal twice, and the run's end is still waited for */
+        return; /* timeout(1) and a terminal that closes send their signal twice */
     }
     int first = w->interrupted;
     w->interrupted = (int)info.ssi_signo;
@@ -460,6 +461,21 @@ int cli_catch_signals(struct err *e)
     }
     const int fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
     return fd >= 0 ? fd : err_set(e, -errno, "cannot watch for Ctrl-C while waiting");
+}
+
+void cli_catch_hangup(int signals)
+{
+    static const int more[] = { SIGHUP, SIGQUIT };
+    sigset_t set = get_stop_signals();
+
+    for (size_t i = 0; i < ARRAY_LEN(more); i++) {
+        struct sigaction action;
+        if (sigaction(more[i], NULL, &action) == 0 && action.sa_handler != SIG_IGN) {
+            (void)sigaddset(&set, more[i]);
+        }
+    }
+    (void)sigprocmask(SIG_BLOCK, &set, NULL);
+    (void)signalfd(signals, &set, 0);
 }
 
 void cli_unblock_signals(void)

@@ -152,9 +152,13 @@ def test_a_step_is_a_command_in_the_callers_directory(make_flow):
         code, _, err = flow.run(refused)
         assert code == 125 and words in err, err
 
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP, signal.SIGQUIT])
+def test_a_step_ends_with_its_tool(make_flow, number):
+    flow = make_flow()
     with flow.start(flow.command("paused", *PAUSE.split())) as p:
         wait_until("it runs", lambda: [r["state"] for r in flow.list_runs("paused")] == ["running"])
-        os.killpg(p.pid, signal.SIGINT)
+        os.killpg(p.pid, number)
         p.communicate()
     assert p.returncode == 143 and flow.list_runs("paused")[0]["state"] == "cancelled"
 
