@@ -36,6 +36,7 @@ enum {
 /* The largest disk or cache: what ext4 with 32-bit block numbers can hold besides its metadata. */
 #define NEEDS_DISK_MAX (UINT64_C(15) << 40)
 #define NEEDS_DISK_MIN (UINT64_C(1) << 20)
+#define NEEDS_CACHE_DEFAULT (UINT64_C(1) << 30)
 #define NEEDS_DISK_BYTES_A_FILE 16384 /* a disk has an inode for so many bytes */
 
 struct needs_mount {

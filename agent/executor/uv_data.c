@@ -223,7 +223,18 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
     const bool is_logged = r->usage.hits == 0 && reports_no_space;
     const struct needs *needs = a->doc != NULL ? a->doc->job->needs : NULL;
 
-    if (!has_failed || needs == NULL || fullest.mount >= needs->mounts_len) {
+    if (needs == NULL || fullest.mount >= needs->mounts_len) {
+        return false;
+    }
+    const struct needs_mount *cache = &needs->mounts[fullest.mount];
+    /* As on a disk that nobody declared, the program may have ignored a failed write. */
+    const bool may_be_cut = r->reason == RUN_REASON_EXIT && r->exit_code == 0 &&
+                            fullest.percent == 100 && cache->cache_bytes == NEEDS_CACHE_DEFAULT;
+    if (may_be_cut) {
+        r->reason = RUN_REASON_QUOTA;
+        r->exit_code = -1;
+        r->uncharged = r->usage.caches != RUN_CACHES_MADE; /* an empty cache may be enough */
+    } else if (!has_failed) {
         return false;
     }
     const bool was_full =
@@ -232,12 +243,12 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
                       count_failures_in_a_row(a) < EARLIER_FAILURES)) {
         return false;
     }
-    const struct needs_mount *cache = &needs->mounts[fullest.mount];
     (void)executor_forget_caches(a->node, str_of(a->run.job), str_of(cache->name));
     (void)snprintf(
         detail, ERR_TEXT_MAX,
-        "its cache '%s' (%s) was %s and has been emptied; a larger \"size\" lasts longer",
-        cache->name, STR_SIZE_TEXT(cache->cache_bytes),
+        "%sits cache '%s' (%s) was %s and has been emptied; a larger \"size\" lasts longer",
+        may_be_cut ? "it exited with 0, but files may be incomplete: " : "", cache->name,
+        STR_SIZE_TEXT(cache->cache_bytes),
         was_full ? "full" : "nearly full, which may be why the job keeps failing,");
     r->detail = detail;
     return true;

@@ -331,7 +331,8 @@ void attempt_adopt_data(struct attempt *a);
 void executor_devices_read(const struct node *n, struct ulid id, uint32_t attempt, struct buf *out);
 void attempt_hold_data(struct attempt *a, struct str devices);
 /* If a full cache has made the attempt fail, names the cache in the result and removes it, so that
- * the next run gets an empty one. Returns true then, and r->detail points into `detail`. */
+ * the next run gets an empty one. Returns true then, and r->detail points into `detail`. A full
+ * cache of the default size also turns a success into a failure. */
 bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill fullest,
                                bool reports_no_space, struct job_result *r,
                                char detail[ERR_TEXT_MAX]);

@@ -7,8 +7,6 @@
 
 enum { FIELD_CAP = 112, FILES_LEAST = 64, FILES_ANY_DISK = 1000000, FILES_MOST = 1000000000 };
 
-static const uint64_t cache_default = UINT64_C(1) << 30;
-
 static const char *field_of(char dst[FIELD_CAP], const char *within, struct str member)
 {
     (void)snprintf(dst, FIELD_CAP, "%.24s.%.*s", within, STR_ARG(str_slice(member, 0, 70)));
@@ -218,7 +216,7 @@ static void parse_mount(struct job_parse *p, const char *field, const struct jso
     }
     struct needs *n = needs_of(p);
     struct needs_mount *m = &n->mounts[n->mounts_len];
-    *m = (struct needs_mount){ .cache_bytes = cache ? cache_default : 0 };
+    *m = (struct needs_mount){ .cache_bytes = cache ? NEEDS_CACHE_DEFAULT : 0 };
     JSON_EACH (item, v) {
         mount_member(p, field_of(member, field, item->key), item, m);
     }
