@@ -345,6 +345,20 @@ static uint8_t cache_of(const struct route_totals *known)
     return use.class == ROUTE_CACHE_POLLUTER ? RUN_CACHE_POLLUTER : RUN_CACHE_DEFAULT;
 }
 
+bool learn_forget_memory(const struct node *n, struct run_limits *l)
+{
+    const struct route_size_ask ask = learn_ask(n, NULL, false);
+    struct route_size first;
+
+    route_size_decide(NULL, &ask, &first);
+    if (!l->memory_learned || l->memory_bytes <= first.limit_bytes) {
+        return false;
+    }
+    l->memory_bytes = first.limit_bytes;
+    l->memory_reserve_bytes = 0;
+    return true;
+}
+
 void learn_size_disk(const struct node *n, struct run *run, uint64_t bytes)
 {
     struct run_limits *l = &run->limits;

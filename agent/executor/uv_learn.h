@@ -18,6 +18,8 @@ void learn_set_cluster(struct node *n, size_t nodes, uint64_t largest_bytes);
 /* Sets the reservation and limits of a run that is about to be accepted, from what its job has
  * needed for inputs of this size. The run's image digest must be known. */
 void learn_size(struct node *n, struct run *run);
+/* Lowers a learned memory to what a run gets without a profile. Returns true if it was higher. */
+bool learn_forget_memory(const struct node *n, struct run_limits *l);
 /* Lets a run whose disk nobody declared ask for a real disk of at least this size. */
 void learn_size_disk(const struct node *n, struct run *run, uint64_t bytes);
 /* Sizes the first attempt of a job's run anew, by what is known now. Returns true if that

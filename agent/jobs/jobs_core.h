@@ -399,5 +399,7 @@ bool job_core_wants_room(const struct job_core *c);
  * is one that fills a disk which nobody declared, if some node would give it a larger disk. */
 void job_core_set_alternatives(struct job_core *c, struct ulid id, bool other_class,
                                bool larger_disk);
+/* Has the run itself proved that it needs its memory? That is forgotten in a restart. */
+bool job_core_has_outgrown(const struct job_core *c, struct ulid id);
 
 #endif

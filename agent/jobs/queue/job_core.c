@@ -151,6 +151,7 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
     run_move(r, RUN_QUEUED, c->now_us);
     r->attempt++;
     job_core_size_again(e, former, res, &r->limits);
+    e->has_outgrown = e->has_outgrown || res->grow_bytes != 0;
     uint64_t delay = 0;
     if (!is_free) {
         r->retries++;

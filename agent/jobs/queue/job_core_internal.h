@@ -146,6 +146,7 @@ struct job_entry {
     bool overtime : 1;
     bool elsewhere : 1;        /* LAUNCHING or RUNNING on another node */
     bool has_largest_disk : 1; /* no node would give a next attempt a larger one */
+    bool has_outgrown : 1;     /* an attempt was killed for memory, and the next ones got more */
     bool other_class : 1; /* a node with a different kind of processor could take the attempt */
     /* The entry waits in job_key.beside, behind runs with the same profile_key value, and is in no
      * heap of its queue. */

@@ -200,7 +200,9 @@ static bool check_run_can_be_placed(struct request *r)
     if (r->run.limits.network == RUN_NETWORK_NAT && executor_lacks_nat(r->node)) {
         executor_refresh_nat(r->node); /* a script may just have set the sysctl */
     }
-    capacity_request_of(&r->run, r->doc->job, texts, &req);
+    struct run unlearned = r->run; /* placement falls back to that size */
+    (void)learn_forget_memory(r->node, &unlearned.limits);
+    capacity_request_of(&unlearned, r->doc->job, texts, &req);
     supply_programs_request(r->node, &r->run, r->doc->job, &req);
     if (r->doc->job->wait_for_node ||
         runs_core_can_any_node_run(r->node->runs->core, &req, &verdict) ||

@@ -235,6 +235,26 @@ bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request 
     return decision.possible;
 }
 
+bool runs_core_lacks_only_memory(struct runs_core *c, const struct route_request *request,
+                                 uint64_t memory_bytes)
+{
+    const struct runs_image anywhere = { .warm = true, .here = true };
+    const struct rng before = c->rng;
+    struct route_request smaller = *request;
+    const size_t len = describe_candidates(c, NULL, &smaller, &anywhere);
+    bool fits_smaller = false;
+
+    c->rng = before;
+    smaller.memory_bytes = smaller.memory_limit_bytes = memory_bytes;
+    for (size_t i = 0; i < len; i++) {
+        if (route_could_take(request, &c->candidates[i])) {
+            return false;
+        }
+        fits_smaller = fits_smaller || route_could_take(&smaller, &c->candidates[i]);
+    }
+    return fits_smaller;
+}
+
 static void explain_unmet_requirement(struct str requirement, struct err *e)
 {
     if (str_eqs(requirement, FACT_NAT_REQUIREMENT)) {

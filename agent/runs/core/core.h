@@ -190,6 +190,9 @@ bool runs_core_is_peer_discovery_done(const struct runs_core *c, uint64_t now_ms
  * verdict ROUTE_NO_VOLUME or ROUTE_NO_DEVICE; a true result has these verdicts in no other case. */
 bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request *request,
                                 struct route_verdict *verdict);
+/* Could no live node ever take the request, but some with only this much memory? */
+bool runs_core_lacks_only_memory(struct runs_core *c, const struct route_request *request,
+                                 uint64_t memory_bytes);
 
 /* Writes a sentence into dst[ERR_TEXT_MAX] that says why no node can take the run, based on this
  * node's verdict. */

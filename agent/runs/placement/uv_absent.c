@@ -6,6 +6,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/pools/uv_pools_internal.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 static bool do_saved_capabilities_fit(const struct node *n, const struct route_request *request,
                                       const char *name)
@@ -61,6 +62,11 @@ static bool does_run_ask_for_pool(const struct route_request *request)
     return false;
 }
 
+static bool can_pool_grow(const struct node *n, const struct runs_pool *pool)
+{
+    return pool != NULL && pool->maximum != 0 && !runs_pools_is_late(n, pool);
+}
+
 const char *runs_find_fitting_pool(const struct node *n, const struct route_request *request)
 {
     const char *found = NULL;
@@ -69,7 +75,7 @@ const char *runs_find_fitting_pool(const struct node *n, const struct route_requ
         const struct runs_pool *pool = n->pools->v[i];
         if ((pool->machine != NULL || (pool->maximum != 0 && does_run_ask_for_pool(request))) &&
             runs_pools_could_take(pool, request)) {
-            if (pool->maximum != 0 && !runs_pools_is_late(n, pool)) {
+            if (can_pool_grow(n, pool)) {
                 return pool->name;
             }
             found = pool->name;
@@ -81,6 +87,20 @@ const char *runs_find_fitting_pool(const struct node *n, const struct route_requ
 bool runs_could_absent_machine_take(const struct node *n, const struct route_request *request)
 {
     return runs_find_fitting_pool(n, request) != NULL ||
+           runs_find_fitting_absent_node(n, request) != NULL;
+}
+
+bool runs_should_await_larger_machine(const struct node *n, const struct run *run,
+                                      const struct route_request *request)
+{
+    enum { RESTART_US = 60 * 1000 * 1000 };
+    const char *pool = runs_find_fitting_pool(n, request);
+
+    if (job_core_has_outgrown(get_run_queue(n), run->id) ||
+        (pool != NULL && can_pool_grow(n, runs_pools_find(n, str_of(pool))))) {
+        return true;
+    }
+    return sys_wall_us() - run_waits_since(run) < RESTART_US &&
            runs_find_fitting_absent_node(n, request) != NULL;
 }
 

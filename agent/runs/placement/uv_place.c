@@ -233,20 +233,6 @@ static void prestart_worker(struct node *n, const char *node, const struct run *
 
 /* ---- deciding ---- */
 
-/* A run was sized when it was created. If it has waited since then, as in a new or edited job's
- * batch, it gets what the job's runs have taught meanwhile. A quota has counted the first size. */
-static void size_run_again(struct runs_placing *p)
-{
-    struct lease_job unused;
-
-    if (sys_wall_us() - p->run.created_us >= SIZED_FOR_US &&
-        (runs_get_job_limits(p->node, p->run.job, &p->run, &unused) & JOB_LIMITED_BY_QUOTA) == 0 &&
-        learn_size_again(p->node, &p->run, p->doc->job)) {
-        struct job_event ev = { .type = JOB_EV_SIZED, .id = p->run.id, .run = &p->run };
-        runs_process_job_event(p->node, &ev);
-    }
-}
-
 void runs_make_route_request(struct node *n, const struct run *run, const struct job *job,
                              struct str texts[CAPACITY_TEXTS_MAX], struct route_request *ret)
 {
@@ -254,6 +240,42 @@ void runs_make_route_request(struct node *n, const struct run *run, const struct
     ret->disk_max_bytes = executor_get_disk_max(n);
     runs_mark_differing_volume(n, ret);
     supply_programs_request(n, run, job, ret);
+}
+
+/* A learned memory is a guess. If only absent machines have that much, the run starts as one of a
+ * new job does, and may grow. Returns true if its limits have changed. */
+static bool fit_learned_memory(struct runs_placing *p)
+{
+    struct str texts[CAPACITY_TEXTS_MAX];
+    struct run_limits smaller = p->run.limits;
+    struct route_request request;
+
+    if (!learn_forget_memory(p->node, &smaller)) {
+        return false;
+    }
+    runs_make_route_request(p->node, &p->run, p->doc->job, texts, &request);
+    if (!runs_core_lacks_only_memory(p->node->runs->core, &request, smaller.memory_bytes) ||
+        runs_should_await_larger_machine(p->node, &p->run, &request)) {
+        return false;
+    }
+    p->run.limits = smaller;
+    return true;
+}
+
+/* A run was sized when it was created. If it has waited since then, as in a new or edited job's
+ * batch, it gets what the job's runs have taught meanwhile. A quota has counted the first size. */
+static void size_run_again(struct runs_placing *p)
+{
+    struct lease_job unused;
+    const bool is_resized =
+        sys_wall_us() - p->run.created_us >= SIZED_FOR_US &&
+        (runs_get_job_limits(p->node, p->run.job, &p->run, &unused) & JOB_LIMITED_BY_QUOTA) == 0 &&
+        learn_size_again(p->node, &p->run, p->doc->job);
+
+    if (fit_learned_memory(p) || is_resized) {
+        struct job_event ev = { .type = JOB_EV_SIZED, .id = p->run.id, .run = &p->run };
+        runs_process_job_event(p->node, &ev);
+    }
 }
 
 static void decide_placement(struct runs_placing *p)
