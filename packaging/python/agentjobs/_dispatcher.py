@@ -3,6 +3,7 @@
     submit ─> queue ─> sender: all that has queued up is one group ─┬─> a follower, if one is free
                                                                     └─> the poller, until one is
 
+Payloads that are too large for a batch go one by one, so the sender passes them to uploaders.
 A thread exists only while it has work. Futures are resolved without the lock, because their
 callbacks may submit.
 
@@ -29,6 +30,7 @@ from ._runs import RunFuture
 from ._transport import Transport, check_options
 
 FOLLOWERS_MAX = 16
+UPLOADERS_MAX = 8
 LINE_PAYLOAD_MAX = 128 * 1024  # the API's limit for a run of a batch
 BATCH_CALLS_MAX = 10_000
 BATCH_BYTES_MAX = 8 << 20
@@ -74,6 +76,7 @@ class Dispatcher:
         self._groups: set[Group] = set()
         self._polled: list[Group] = []  # groups that no thread has now
         self._followers = 0
+        self._uploaders = threading.Semaphore(UPLOADERS_MAX)
         self._steps: dict[Callable[[], bool], bool] = {}  # that have a thread: was it woken again?
         dispatchers.add(self)
 
@@ -215,13 +218,26 @@ class Dispatcher:
             return bool(taken)
         is_drained = not self._queue
         group = Batch(self._target, calls) if len(calls) > 1 else Single(self._target, calls)
-        self._advance_group(group, lambda: group.submit_calls(self._concurrency))
-        if any(call.future.cancelled() for call in calls):
-            self._wake_step(self._send_cancels)
-        self._watch_group(group)
+        if len(calls[0].payload) > LINE_PAYLOAD_MAX and not is_drained:
+            self._uploaders.acquire()
+            start_thread(lambda: self._upload_group(group))
+        else:
+            self._submit_group(group)
         if is_drained and self._polled:  # fewer and larger groups take fewer polls
             time.sleep(min(len(self._polled) * LINGER_S, LINGER_MAX_S))
         return True
+
+    def _upload_group(self, group: Group) -> None:
+        try:
+            self._submit_group(group)
+        finally:
+            self._uploaders.release()
+
+    def _submit_group(self, group: Group) -> None:
+        self._advance_group(group, lambda: group.submit_calls(self._concurrency))
+        if any(call.future.cancelled() for call in group.calls.values()):
+            self._wake_step(self._send_cancels)
+        self._watch_group(group)
 
     # ---- ends
 

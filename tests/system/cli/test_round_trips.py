@@ -1,6 +1,8 @@
 """How often a command waits for the network, with the handshakes of TCP and TLS."""
 import json
 import os
+import pathlib
+import sys
 
 import pytest
 
@@ -8,6 +10,7 @@ from conftest import AGENT, IMAGE, Node, wait_until
 from distance import Relay
 from test_tls import Authority, tls_ready
 
+PACKAGE = pathlib.Path(__file__).parents[3] / "packaging/python"
 pytestmark = pytest.mark.speed
 
 
@@ -105,3 +108,14 @@ def test_commands_on_many_runs(client, n):
     assert client.far("cancel", *runs, code=1) <= most
     assert [line.split()[1] for line in client.last.stderr.decode().splitlines()] == [
         f"{run}:" for run in runs]
+
+
+def test_a_map_of_large_items(client):
+    client.apply("count", "wc -c")
+    program = ("import agentjobs; job = agentjobs.Client().job('count', raw=True); "
+               "print([int(said) for said in job.map(bytes(200000 + i) for i in range(30))])")
+    env = {**os.environ, **client.env, "PYTHONPATH": str(PACKAGE)}
+    p = client.relay.run([sys.executable, "-Bc", program], env)
+    assert json.loads(p.stdout) == list(range(200000, 200030)), p.stderr
+    print("map", client.relay.trips, "round trips")
+    assert client.relay.trips <= 20
