@@ -571,9 +571,11 @@ static void die(struct virtual_host *h)
     world.n->outlasted++;
     pass_seconds(NOTICED_S);
     /* Survivors that are a minority, or the second of two halves, wait for the operator. */
-    const struct virtual_host *survivor = hosts[hosts[0] == h ? len - 1 : 0];
-    if (world.has_minority_wait && (world.deaths > count_up() ||
-                                    (survivor != h && fitness_is_in_second_half(survivor->node)))) {
+    bool waits = world.deaths > count_up();
+    for (uint32_t i = 0; i < len; i++) { /* a node that joined after a death counts fewer voters */
+        waits = waits || (hosts[i] != h && fitness_is_in_second_half(hosts[i]->node));
+    }
+    if (world.has_minority_wait && waits) {
         for (uint32_t i = 0; i < len; i++) {
             if (hosts[i] != h) {
                 activate_node(hosts[i]);
