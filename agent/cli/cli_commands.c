@@ -58,15 +58,16 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_STATUS] = { .name = "status",
                      .usage = "[--watch] [-o json]",
                      .summary = "show problems, then nodes and jobs",
-                     .text = "Problems come first, each with a code and the command that helps. "
-                             "troubleshooting.md in the manual explains the codes. 'All is well' "
-                             "means that every node has answered and knows of no problem.\n"
-                             "Then come the cluster, its nodes, its jobs with their run counts, "
-                             "and the latest failed runs. CAN lists notable processor features: "
-                             "aes, sha, avx2, avx512, and rdt (a run's cache use and memory "
-                             "bandwidth can be measured); 'agent nodes NODE' lists all features. "
-                             "Other nodes are not contacted, so a dead node causes no delay. "
-                             "Their data comes from the shared table, and KNOWN is its age.",
+                     .text =
+                         "Problems come first, each with a code and the command that helps. "
+                         "troubleshooting.md in the manual explains the codes. 'All is well' "
+                         "means that every node has answered and knows of no problem, and that no run has failed in 24 hours.\n"
+                         "Then come the cluster, its nodes, its jobs with their run counts, "
+                         "and the latest failed runs. CAN lists notable processor features: "
+                         "aes, sha, avx2, avx512, and rdt (a run's cache use and memory "
+                         "bandwidth can be measured); 'agent nodes NODE' lists all features. "
+                         "Other nodes are not contacted, so a dead node causes no delay. "
+                         "Their data comes from the shared table, and KNOWN is its age.",
                      OPTIONS(status_options),
                      .groups = TABLE,
                      EXAMPLES(status_examples) },

@@ -27,9 +27,12 @@ static void status_says(const char *status, const char *want)
     assert_string_equal(buf_cstr(&out), want);
 }
 
-TEST(only_an_empty_list_means_that_all_is_well)
+TEST(all_is_well_only_without_problems_and_recent_failures)
 {
-    status_says("{'problems':[],'failures':[{'job':'a'}]}", "All is well\n\n");
+    status_says("{'problems':[],'failures':[{'ended_at':'2026-12-31T11:00:00Z'}]}",
+                "All is well\n\n");
+    status_says("{'problems':[],'failures':[{'ended_at':'2026-12-31T13:00:00Z'}]}",
+                "Runs failed in the last 24 hours: agent failed\n\n");
     status_says("{'warnings':[]}", "The node sent no list of problems\n\n");
 }
 

@@ -63,6 +63,16 @@ static void print_problems(struct cli_view *v, const struct json *problems)
     }
 }
 
+static bool has_failure_in_last_day(const struct cli_view *v, const struct json *status)
+{
+    JSON_EACH (run, json_list(status, "failures")) {
+        if (v->now_us - cli_json_time(run, "ended_at") < INT64_C(86400) * 1000000) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void cli_view_attention(struct cli_view *v, const struct json *status)
 {
     const struct json *problems = json_get(status, "problems");
@@ -71,6 +81,8 @@ void cli_view_attention(struct cli_view *v, const struct json *status)
     (void)buf_adds(v->out, cli_colour_on(CLI_BOLD, v->colour));
     if (problems == NULL || problems->type != JSON_ARRAY) {
         (void)buf_addf(v->out, "The node sent no list of problems%s\n", off);
+    } else if (problems->count == 0 && has_failure_in_last_day(v, status)) {
+        (void)buf_addf(v->out, "Runs failed in the last 24 hours%s: agent failed\n", off);
     } else if (problems->count == 0) {
         (void)buf_addf(v->out, "All is well%s\n", off);
     } else {

@@ -333,20 +333,18 @@ static void report_members(struct node *n, const struct problem_sink *sink)
     }
 }
 
-/* Live runners make the cluster look able to work, but only a full member accepts a run. */
+/* Only a full member accepts a run, so runners do not count. */
 static void report_draining_members(struct node *n, const struct problem_sink *sink)
 {
-    bool has_runner = base_is_runner(n);
-    size_t members = !has_runner;
-    size_t draining = !has_runner && n->draining;
+    size_t members = !base_is_runner(n);
+    size_t draining = !base_is_runner(n) && n->draining;
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        has_runner |= m->alive && m->is_runner;
         members += member_is_alive(m) && !m->is_runner;
         draining += member_is_alive(m) && !m->is_runner && m->draining;
     }
-    if (has_runner && members != 0 && draining == members) {
+    if (members != 0 && draining == members) {
         problem_report(
             sink, (struct problem){ .code = PROBLEM_MEMBERS_DRAINING },
             "all full members are draining, so no run is accepted and no schedule fires");
@@ -457,6 +455,7 @@ static void filter_problem(void *arg, const struct problem *p)
 {
     struct filter *f = arg;
     const bool is_visible = f->prefix[0] == '\0' || p->code == PROBLEM_LIST_INCOMPLETE ||
+                            p->code == PROBLEM_MEMBERS_DRAINING ||
                             (p->tenant != NULL && str_starts(str_of(p->tenant), f->prefix)) ||
                             (problem_is_of_job(p->code) && str_starts(p->subject, f->prefix));
 
