@@ -157,6 +157,7 @@ void api_merge_rank_ends(const char *key, const struct api_part *parts, size_t n
 /* ---- runs ---- */
 
 static void object_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n);
+static void jobs_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n);
 
 static void runs_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
                        size_t limit)
@@ -175,6 +176,7 @@ static void runs_write(struct json_w *w, const char *key, const struct api_part 
     }
     if (n != 0 && json_get(parts[0].root, "counts") != NULL) {
         object_write(w, "counts", parts, n);
+        jobs_write(w, "failed_jobs", parts, n);
     }
 }
 
@@ -336,12 +338,13 @@ static struct job_group *group_of(struct job_groups *g, struct str name)
     return group;
 }
 
-static void jobs_group(struct job_groups *g, const struct api_part *parts, size_t n)
+static void jobs_group(struct job_groups *g, const char *key, const struct api_part *parts,
+                       size_t n)
 {
     struct job_row *row = g->rows;
 
     for (size_t i = 0; i < n; i++) {
-        for (const struct json *v = json_first(parts[i].root, "jobs"); v != NULL; v = v->next) {
+        for (const struct json *v = json_first(parts[i].root, key); v != NULL; v = v->next) {
             struct job_group *group = group_of(g, json_slice(v, "name"));
             if (group == NULL) {
                 continue;
@@ -369,20 +372,20 @@ static void groups_write(struct json_w *w, const struct job_groups *g)
     }
 }
 
-static void jobs_write(struct json_w *w, const struct api_part *parts, size_t n)
+static void jobs_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n)
 {
     struct job_groups *g = mem_zalloc(sizeof(*g));
     size_t total = 0;
 
     for (size_t i = 0; i < n; i++) {
-        const struct json *jobs = json_get(parts[i].root, "jobs");
+        const struct json *jobs = json_get(parts[i].root, key);
         total += jobs != NULL && jobs->type == JSON_ARRAY ? jobs->count : 0;
     }
-    json_kv_arr(w, "jobs");
+    json_kv_arr(w, key);
     map_init(&g->names, JOBS_MAX, 1, 2);
     g->rows = mem_calloc(total + 1, sizeof(*g->rows));
     g->list = mem_calloc(total + 1, sizeof(const struct json *));
-    jobs_group(g, parts, n);
+    jobs_group(g, key, parts, n);
     groups_write(w, g);
     map_release(&g->names);
     mem_free(g->rows);
@@ -436,7 +439,7 @@ static void status_write(struct json_w *w, const struct api_part *parts, size_t 
     cluster_write_row(w, parts, n);
     all_write(w, "nodes", parts, n, true);
     object_write(w, "runs", parts, n);
-    jobs_write(w, parts, n);
+    jobs_write(w, "jobs", parts, n);
     (void)newest_write(w, "failures", parts, n, FAILURES_MAX, &last);
     if (json_get(json_get(parts[0].root, "cluster"), "tenant") == NULL) {
         object_write(w, "store", parts, n);

@@ -39,7 +39,8 @@ enum api_merge {
     /* Of the arrays `key`, which are sorted by descending id, take the `limit` greatest ids; sets
      * "more". */
     API_MERGE_NEWEST,
-    /* like API_MERGE_NEWEST, with a "next" cursor instead of "more"; adds up "counts" */
+    /* like API_MERGE_NEWEST, with a "next" cursor instead of "more"; adds up "counts" and
+       "failed_jobs" */
     API_MERGE_RUNS,
     /* The object `key` has pages of "runs" by name. Each is merged as by API_MERGE_NEWEST. */
     API_MERGE_LISTS,

@@ -102,6 +102,8 @@
     /* Cancelling writes every run of a queue, so members get a minute. */ \
     ROUTE("POST", "/v1/jobs/{job}/cancel", api_job_cancel, TOKEN_SUBMIT, JOB, NAMED, \
           MERGE(SUMS, "cancelled"), .wait_ms = 60000) \
+    ROUTE("POST", "/v1/jobs/{job}/retry/current", api_job_retry, TOKEN_SUBMIT, JOB, NAMED, \
+          MERGE(SUMS, "retrying")) \
     ROUTE("POST", "/v1/jobs/{job}/check", api_job_check, TOKEN_APPLY, JOB, NAMED) \
     ROUTE("POST", "/v1/jobs/{job}/preview", api_job_preview, TOKEN_APPLY, JOB, NAMED, \
           .is_preview = true) \

@@ -565,6 +565,11 @@ static const struct fields_row attempt_fields[] = {
     RUN(ended_us, "ended_at", TIME),
     RUN(usage.cpu_total_us, "cpu_seconds", SECONDS, FIELDS_IF(run, usage.measured, 1)),
     RUN(usage.memory_peak_bytes, "memory_peak_bytes", UINT, .flags = FIELDS_OMIT, .has = has_peak),
+    RUN(revision, "revision", UINT),
+    RUN(image, "image", TEXT, .flags = FIELDS_NULL),
+    RUN(command, "command", JSON_ARRAY),
+    RUN(limits, "limits", CUSTOM, .write = w_limits),
+    RUN(output_bytes, "output_bytes", UINT),
     FIELDS_END,
 };
 

@@ -171,7 +171,13 @@ struct job_store_found {
     size_t n;
     bool more;       /* there are older matching runs */
     bool incomplete; /* some runs that an earlier release stored are not indexed yet */
-    uint64_t counts[RUN_STATE_COUNT]; /* set if the filter asks for counts */
+    /* The rest is set if the filter asks for counts. A batch counts as its runs. */
+    uint64_t counts[RUN_STATE_COUNT];
+    struct job_store_failures {
+        char job[RUN_JOB_CAP];
+        uint64_t runs; /* 0: this entry and the later ones are unused */
+        struct ulid newest;
+    } failures[256]; /* of the jobs whose failed runs are the newest */
 };
 typedef void job_store_found_fn(void *arg, int status, struct job_store_found *found);
 /* Finds one page of runs; f->limit is 1 to JOB_STORE_LIST_MAX. If `members` is not NULL, the page
@@ -356,7 +362,7 @@ struct job_store_stats {
     uint64_t file_bytes; /* the database and its write-ahead log */
     uint64_t runs;       /* all records, including those of batches */
     uint64_t jobs;
-    uint64_t by_state[RUN_STATE_COUNT]; /* runs, without the records of batches */
+    uint64_t by_state[RUN_STATE_COUNT]; /* runs; a batch counts as its runs */
     uint64_t batches[RUN_STATE_COUNT];
     uint64_t kept_bytes; /* ended runs' payloads, outputs, logs and estimated overhead */
 };

@@ -185,6 +185,12 @@ void runs_note_waiting_parent(struct node *n, struct scope *request,
                               const struct runs_parent *parent, const struct run *child);
 void runs_report_deadlocks(struct node *n, const struct problem_sink *sink);
 
+/* Retries this node's failed runs and batches that match the filter, with their job's current
+ * revision. Responds {"retrying": {"nodes": 1}} after the first and goes on, or 0 if there is none.
+ */
+void runs_retry_failed(struct node *n, const struct caller *caller, const struct run_filter *filter,
+                       answer_text_fn *fn, void *arg);
+
 /* ---- uv_cancel.c ---- */
 
 /* Cancels those unfinished runs and batches of a job that this node owns. When that is durable it

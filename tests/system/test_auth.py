@@ -90,7 +90,7 @@ def world(nothing_left, tmp_path_factory):
 # changes: that is 404 for a path with a parameter and 200 for any other, but for these.
 UNUSUAL = {
     "POST /v1/jobs/{job}/preview": 400, "GET /v1/jobs/{job}/revisions": 200,
-    "POST /v1/jobs/{job}/refresh": 400,
+    "POST /v1/jobs/{job}/refresh": 400, "POST /v1/jobs/{job}/retry/current": 200,
     "PUT /v1/jobs/{job}": 400, "POST /v1/jobs/{job}/check": 400, "POST /v1/runs": 400,
     "POST /v1/events": 400, "POST /v1/jobs/{job}/batches": 415, "POST /v1/jobs/{job}/cancel": 200,
     "DELETE /v1/jobs/{job}/caches": 200, "DELETE /v1/jobs/{job}/caches/{name}": 200,

@@ -81,13 +81,13 @@ def test_runs_that_were_stored_without_cards(node_with_image):
     node = node_with_image()
     put(node, "a", "true", labels={"k": "v"})
     b = ended(node, batch(node, "a", {"count": 300}, "application/json"))
-    assert counts(node, "label=k") == {"succeeded": 1}
+    assert counts(node, "label=k") == {"succeeded": 300}
     node.stop()
     with contextlib.closing(sqlite3.connect(node.data / "db/agent.db")) as db:
         db.execute("DROP TABLE card")
     node.start()
     wait_until("all can be searched", lambda: not find(node, "label=k").get("partial"))
-    assert counts(node, "label=k&batch=any") == {"succeeded": 301}
+    assert counts(node, "label=k&batch=any") == {"succeeded": 300}
     assert counts(node, f"batch={b['id']}") == {"succeeded": 300}
 
 

@@ -77,4 +77,10 @@ void node_job_preview(struct node *n, const struct caller *caller, struct str na
     node_job_lacks(n, name, fn, arg);
 }
 
+void runs_retry_failed(struct node *n, const struct caller *caller, const struct run_filter *filter,
+                       answer_text_fn *fn, void *arg)
+{
+    fn(arg, NULL, STR("{\"retrying\":{\"nodes\":0}}"));
+}
+
 #endif

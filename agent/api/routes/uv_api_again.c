@@ -47,6 +47,19 @@ void api_run_retry(struct api_call *c)
     }
 }
 
+void api_job_retry(struct api_call *c)
+{
+    static const char *const names[] = { "node", "label", "since", "until", NULL };
+    struct run_filter filter = { .batched = RUN_FILTER_NO_BATCHED };
+
+    if (!str_is_name(str_of(c->param))) {
+        api_fail(c, 400, "bad_name", "'%.64s' is not a valid job name", c->param);
+    } else if (api_query_known(c, names) && api_runs_filter(c, &filter)) {
+        run_set_text(filter.job, sizeof filter.job, str_of(c->param));
+        runs_retry_failed(c->api->node, &c->caller, &filter, api_answer_all, c);
+    }
+}
+
 void api_run_again(struct api_call *c)
 {
     struct runs_again_args args = { .caller = c->caller, .current = wants_current(c) };

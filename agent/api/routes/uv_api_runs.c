@@ -8,6 +8,24 @@
 
 /* -- list -- */
 
+static void write_counts(struct json_w *w, const struct job_store_found *found)
+{
+    json_kv_obj(w, "counts");
+    for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
+        json_kv_u64(w, run_state_name((enum run_state)s), found->counts[s]);
+    }
+    json_w_end(w);
+    json_kv_arr(w, "failed_jobs");
+    for (size_t i = 0; i < ARRAY_LEN(found->failures) && found->failures[i].runs != 0; i++) {
+        json_w_obj(w);
+        json_kv_cstr(w, "name", found->failures[i].job);
+        json_kv_u64(w, "runs", found->failures[i].runs);
+        json_kv_cstr(w, "last_run", ULID_TEXT(found->failures[i].newest));
+        json_w_end(w);
+    }
+    json_w_end(w);
+}
+
 static void list_came(void *arg, const struct answer_error *error,
                       const struct job_store_found *found)
 {
@@ -36,11 +54,7 @@ static void list_came(void *arg, const struct answer_error *error,
         json_w_null(&w);
     }
     if (counts) {
-        json_kv_obj(&w, "counts");
-        for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
-            json_kv_u64(&w, run_state_name((enum run_state)s), found->counts[s]);
-        }
-        json_w_end(&w);
+        write_counts(&w, found);
     }
     api_write_own_partial(c, &w, found->incomplete);
     json_w_end(&w);

@@ -88,7 +88,7 @@ static const char beside[] =
     " PRIMARY KEY(owner, id)) WITHOUT ROWID;"
     "CREATE INDEX IF NOT EXISTS card_by_parent ON card(owner, parent, id) WHERE parent IS NOT NULL;"
     "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;"
-    "CREATE INDEX IF NOT EXISTS card_in_batch ON card(owner, job) WHERE batch != id;"
+    "DROP INDEX IF EXISTS card_in_batch;"
     "CREATE TABLE IF NOT EXISTS step(id BLOB NOT NULL PRIMARY KEY, root BLOB NOT NULL) WITHOUT ROWID;"
     "CREATE INDEX IF NOT EXISTS step_by_root ON step(root);"
     "CREATE TABLE IF NOT EXISTS disk("
@@ -132,13 +132,12 @@ static const char beside[] =
 #define IS_SPARED \
     "(k.batch IS NOT NULL AND " BATCH_IS_OPEN " OR EXISTS (SELECT 1 FROM step s" \
     " WHERE s.id = coalesce(k.batch, k.id) AND " ROOT_IS_OPEN "))"
-#define HAS_FAILED " IN ('failed','timed_out','lost')"
 /* Does the index row k belong to a pipeline of which retention by age still keeps a run? The
  * parameters 2 and 3 are the cutoffs for all runs, and for failed runs. */
 #define PIPELINE_HAS_KEPT_RUN(runs, state) \
     "EXISTS (SELECT 1 FROM step s JOIN " runs " m ON m.id IN (s.id, s.root) WHERE s.root = " \
     "coalesce((SELECT root FROM step WHERE id = coalesce(k.batch, k.id)), k.batch, k.id)" \
-    " AND (m.ended > ?2 OR m.ended > ?3 AND " state HAS_FAILED "))"
+    " AND (m.ended > ?2 OR m.ended > ?3 AND " state JOB_DB_HAS_FAILED "))"
 #define PIPELINE_IS_KEPT PIPELINE_HAS_KEPT_RUN("run", "m.state")
 #define REPLICA_PIPELINE_IS_KEPT \
     PIPELINE_HAS_KEPT_RUN("copy", "(SELECT state FROM card WHERE owner = m.owner AND id = m.id)")
@@ -184,11 +183,11 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_RUN_OLD_GOOD] =
         "SELECT r.id, attempt" FROM_RUNS " WHERE ended > ?1"
         " AND ended > 0 AND ended <= ?2"
-        " AND r.state NOT" HAS_FAILED " AND outbox != 2"
+        " AND r.state NOT" JOB_DB_HAS_FAILED " AND outbox != 2"
         " AND NOT " IS_SPARED " AND NOT " PIPELINE_IS_KEPT " ORDER BY ended LIMIT ?4",
     [JOB_ST_REPLICA_OLD_GOOD] =
         "SELECT c.id, 0" FROM_REPLICAS " WHERE c.ended > ?1 AND c.ended > 0 AND c.ended <= ?2"
-        " AND k.state NOT" HAS_FAILED " AND c.outbox != 2 AND NOT " IS_SPARED
+        " AND k.state NOT" JOB_DB_HAS_FAILED " AND c.outbox != 2 AND NOT " IS_SPARED
         " AND NOT " REPLICA_PIPELINE_IS_KEPT " ORDER BY c.ended LIMIT ?4",
     [JOB_ST_PIPELINE_IS_KEPT] =
         "SELECT 1 FROM card k WHERE k.owner = 0 AND k.id = ?1 AND " PIPELINE_IS_KEPT,
@@ -249,6 +248,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_STATS_JOBS] = "SELECT job, max(last) AS newest FROM run_count WHERE job GLOB ?"
                           " GROUP BY job HAVING sum(n) > 0 ORDER BY newest DESC, job LIMIT ?",
     [JOB_ST_STATS_JOB] = "SELECT state, sum(n) FROM run_count WHERE job = ? GROUP BY state",
+    [JOB_ST_NEWEST_BETWEEN] = "SELECT id FROM run WHERE id BETWEEN ?1 AND ?2 UNION ALL"
+                              " SELECT id FROM copy WHERE id BETWEEN ?1 AND ?2 ORDER BY id DESC",
     [JOB_ST_COUNT_EMPTY] = "DELETE FROM run_count WHERE n = 0",
     [JOB_ST_REPLICA_ADD] = "INSERT INTO copy(id, owner, ended, bytes, record, spec, outbox)"
                            " VALUES(?,?,?,?,?,?,?)",

@@ -1,6 +1,6 @@
 /* Lists and counts of runs. A list filtered only by job and state uses the indexes of the table
  * `run`. Its counts use those indexes and `run_count`. Every other query reads the index rows
- * (sys_db_index.c). */
+ * (sys_db_index.c). A list shows a batch as one entry, and a count counts the batch's runs. */
 #include <errno.h>
 
 #include "agent/jobs/store/sys_db_internal.h"
@@ -15,6 +15,7 @@ struct search {
     struct ulid before;
     struct ulid last_parent;       /* zero: the filter has at most one parent */
     struct job_store_found *found; /* holds the newest runs found so far, newest first */
+    const char *more_terms;        /* SQL that narrows the index rows further, or NULL */
 };
 
 static struct sys_sqlite_use prepare(struct job_db *db, const struct buf *sql)
@@ -160,7 +161,7 @@ static void id_term(struct terms *t, const char *sql, const struct ulid *id)
 }
 
 /* Prepares the query for one owner's matching index rows, newest first. Columns: state, id,
- * holders. */
+ * holders, job, and whether the row is a batch's own. */
 static struct sys_sqlite_use index_rows_of(const struct search *s, uint32_t owner,
                                            const struct ulid *before)
 {
@@ -168,7 +169,7 @@ static struct sys_sqlite_use index_rows_of(const struct search *s, uint32_t owne
     const struct run_filter *f = s->f;
     struct terms t = { .sql = &sql };
 
-    buf_addf(&sql, "SELECT state, id, holders FROM card%s WHERE owner = ?",
+    buf_addf(&sql, "SELECT state, id, holders, job, batch = id FROM card%s WHERE owner = ?",
              !ulid_is_zero(f->parent)           ? " INDEXED BY card_by_parent"
              : f->batched == RUN_FILTER_BATCHES ? " INDEXED BY card_of_batch"
                                                 : "");
@@ -191,7 +192,7 @@ static struct sys_sqlite_use index_rows_of(const struct search *s, uint32_t owne
     buf_adds(&sql, f->batched == RUN_FILTER_BATCHES      ? " AND batch = id"
                    : f->batched == RUN_FILTER_NO_BATCHED ? " AND (batch IS NULL OR batch = id)"
                                                          : "");
-    buf_adds(&sql, " ORDER BY id DESC");
+    buf_addf(&sql, "%s ORDER BY id DESC", s->more_terms != NULL ? s->more_terms : "");
     struct sys_sqlite_use u = prepare(s->db, &sql);
     sys_sqlite_bind_i64(&u, owner);
     for (size_t i = 0; i < t.n; i++) {
@@ -238,6 +239,17 @@ static bool next_index_row(const struct search *s, uint32_t owner, struct sys_sq
     return false;
 }
 
+static struct ulid read_id(struct sys_sqlite_use *u, int column)
+{
+    const struct str key = sys_sqlite_column(u, column);
+    struct ulid id = { { 0 } };
+
+    if (key.n == sizeof id.b) {
+        memcpy(id.b, key.p, key.n);
+    }
+    return id;
+}
+
 static int list_index_rows(const struct search *s, uint32_t owner)
 {
     struct sys_sqlite_use u = index_rows_of(s, owner, &s->before);
@@ -245,13 +257,8 @@ static int list_index_rows(const struct search *s, uint32_t owner)
     int r = 0;
 
     while (r == 0 && next_index_row(s, owner, &u, &state)) {
-        struct str key = sys_sqlite_column(&u, 1);
-        struct ulid id;
+        const struct ulid id = read_id(&u, 1);
         struct run one;
-        if (key.n != sizeof id.b) {
-            continue;
-        }
-        memcpy(id.b, key.p, key.n);
         if (is_beyond(s, id)) {
             break;
         }
@@ -265,13 +272,14 @@ static int list_index_rows(const struct search *s, uint32_t owner)
     return finalize(&u, r);
 }
 
-static int count_index_rows(const struct search *s, uint32_t owner)
+/* Adds `step` to the count of each matching row's state. */
+static int count_index_rows(const struct search *s, uint32_t owner, int step)
 {
     struct sys_sqlite_use u = index_rows_of(s, owner, &s->f->before);
     enum run_state state;
 
     while (next_index_row(s, owner, &u, &state)) {
-        s->found->counts[state]++;
+        s->found->counts[state] += (uint64_t)step;
     }
     return finalize(&u, 0);
 }
@@ -318,13 +326,9 @@ static int read_end_time(const struct search *s, struct str state, bool is_newes
 {
     struct sys_sqlite_use u = prepare_for_job(s, "SELECT id FROM run WHERE state = ?2",
                                               is_newest ? " ORDER BY id DESC" : " ORDER BY id");
-    struct ulid id = { { 0 } };
 
     sys_sqlite_bind_text(&u, state);
-    if (sys_sqlite_row(&u) && sys_sqlite_column(&u, 0).n == sizeof id.b) {
-        memcpy(id.b, sys_sqlite_column(&u, 0).p, sizeof id.b);
-    }
-    *ret_ms = ulid_ms(id);
+    *ret_ms = sys_sqlite_row(&u) ? ulid_ms(read_id(&u, 0)) : 0;
     return finalize(&u, 0);
 }
 
@@ -375,24 +379,97 @@ static int count_records(const struct search *s)
     return finalize(&u, r);
 }
 
-/* Counts this node's own runs, for a filter that needs no index rows. Only the index rows tell a
- * batch's runs from other runs, so they are read after all if the filter has to exclude any. */
-static int count_own_runs(const struct search *s)
+/* ---- counting a batch as its runs ---- */
+
+/* Adds to *sum the runs that an unfinished batch has not created yet. A batch creates its runs in
+ * the order of their ids, and retention spares them. */
+static int add_runs_to_come(struct job_db *db, struct ulid id, uint64_t *sum)
 {
-    int64_t has_batched = 0;
+    struct run batch;
+    const int r = job_db_read_one(db, JOB_ST_RUN_GET, &id, &batch);
+
+    if (r != 0) {
+        return r == -ENOENT ? 0 : r;
+    }
+    const struct ulid last = ulid_plus(id, batch.batch_len);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_NEWEST_BETWEEN);
+    job_db_bind_id(&u, &id);
+    job_db_bind_id(&u, &last);
+    if (sys_sqlite_row(&u)) {
+        *sum += batch.batch_len - (uint64_t)ulid_behind(id, read_id(&u, 0));
+    }
+    return sys_sqlite_end(&u);
+}
+
+/* Does so for the newest batches_max of this node's unfinished batches that match f. */
+static int sum_runs_to_come(struct job_db *db, struct run_filter f, uint64_t batches_max,
+                            uint64_t *sum)
+{
+    const struct search s = { .db = db, .f = &f };
+    enum run_state state;
     int r = 0;
 
-    if (s->f->batched == RUN_FILTER_NO_BATCHED) {
-        struct sys_sqlite_use u = prepare_for_job(
-            s, "SELECT 1 FROM card INDEXED BY card_in_batch WHERE owner = 0 AND batch != id", "");
-        r = read_number(&u, &has_batched);
+    if (f.batched == RUN_FILTER_ONE_BATCH) {
+        f.from = f.batch;
     }
-    if (r != 0) {
-        return r;
+    f.batched = RUN_FILTER_BATCHES;
+    f.states = RUN_STATES_LIVE;
+    struct sys_sqlite_use u = index_rows_of(&s, JOB_DB_OWN, &f.before);
+    for (; r == 0 && batches_max != 0 && next_index_row(&s, JOB_DB_OWN, &u, &state);
+         batches_max--) {
+        r = add_runs_to_come(db, read_id(&u, 1), sum);
     }
-    return has_batched != 0 || s->f->batched == RUN_FILTER_ONE_BATCH || s->found->incomplete
-               ? count_index_rows(s, JOB_DB_OWN)
-               : count_records(s);
+    return finalize(&u, r);
+}
+
+/* Adds the failed runs to found->failures, by job. */
+static int count_failures(struct search s, uint32_t owner)
+{
+    const struct job_store_failures *end = s.found->failures + ARRAY_LEN(s.found->failures);
+    enum run_state state;
+
+    if (owner == JOB_DB_OWN) { /* the index rows have no index by state */
+        s.more_terms = " AND id IN (SELECT id FROM run WHERE state" JOB_DB_HAS_FAILED ")";
+    }
+    struct sys_sqlite_use u = index_rows_of(&s, owner, &s.f->before);
+    while (next_index_row(&s, owner, &u, &state)) {
+        const struct str job = sys_sqlite_column(&u, 3);
+        const struct ulid id = read_id(&u, 1);
+        struct job_store_failures *of = s.found->failures;
+        while (of < end && of->runs != 0 && !str_eqs(job, of->job)) {
+            of++;
+        }
+        if (of < end && (BIT(state) & RUN_STATES_FAILED) != 0 && sqlite3_column_int(u.st, 4) == 0) {
+            run_set_text(of->job, sizeof of->job, job);
+            of->newest = ulid_cmp(id, of->newest) > 0 ? id : of->newest;
+            of->runs++;
+        }
+    }
+    return finalize(&u, 0);
+}
+
+/* The runs of a batch have no parent, so a search by parent counts the batch itself. */
+static int count_runs(struct search s, uint32_t owner)
+{
+    struct run_filter f = *s.f;
+
+    s.f = &f;
+    if (!ulid_is_zero(f.parent) || f.batched == RUN_FILTER_BATCHES) {
+        return count_index_rows(&s, owner, 1);
+    }
+    if (f.batched == RUN_FILTER_NO_BATCHED) {
+        f.batched = RUN_FILTER_ALL_BATCHED;
+    }
+    const bool uses_counters = owner == JOB_DB_OWN && !needs_index_rows(&f) &&
+                               f.batched != RUN_FILTER_ONE_BATCH && !s.found->incomplete;
+    int r = uses_counters ? count_records(&s) : count_index_rows(&s, owner, 1);
+    r = r != 0 ? r : count_failures(s, owner);
+    if (r == 0 && owner == JOB_DB_OWN && f.node[0] == '\0' &&
+        (f.states == 0 || (f.states & BIT(RUN_QUEUED)) != 0)) {
+        r = sum_runs_to_come(s.db, f, UINT64_MAX, &s.found->counts[RUN_QUEUED]);
+    }
+    f.batched = RUN_FILTER_BATCHES;
+    return r != 0 ? r : count_index_rows(&s, owner, -1); /* a batch itself is no run */
 }
 
 /* ---- this node's runs, then those of each owner that is gone ---- */
@@ -402,10 +479,7 @@ static int search_of(const struct search *s, uint32_t owner)
     const bool uses_records = owner == JOB_DB_OWN && !needs_index_rows(s->f);
     const int r = uses_records ? list_records(s) : list_index_rows(s, owner);
 
-    if (r != 0 || !s->f->counts) {
-        return r;
-    }
-    return uses_records ? count_own_runs(s) : count_index_rows(s, owner);
+    return r != 0 || !s->f->counts ? r : count_runs(*s, owner);
 }
 
 /* Advances *owner to the next owner that has index rows here, or to JOB_DB_OWN if there is none. */
@@ -442,4 +516,88 @@ int job_db_find(struct job_db *db, const struct run_filter *f,
         r = is_alive(members, owner) ? 0 : search_of(&s, owner);
     }
     return r;
+}
+
+/* ---- statistics ---- */
+
+/* Reads rows of (state, count). The records of batches are subtracted from by_state, because their
+ * runs are counted there. */
+static void read_states(struct sys_sqlite_use *u, uint64_t by_state[RUN_STATE_COUNT],
+                        uint64_t batches[RUN_STATE_COUNT])
+{
+    while (sys_sqlite_row(u)) {
+        struct str name = sys_sqlite_column(u, 0);
+        int64_t n = sqlite3_column_int64(u->st, 1);
+        size_t skip = str_starts(name, JOB_DB_BATCHES) ? sizeof(JOB_DB_BATCHES) - 1 : 0;
+        enum run_state s;
+        if (n > 0 && run_state_parse(str_slice(name, skip, name.n - skip), &s) == 0) {
+            (skip != 0 ? batches : by_state)[s] = (uint64_t)n;
+        }
+    }
+    for (size_t s = 0; s < RUN_STATE_COUNT; s++) {
+        batches[s] = batches[s] < by_state[s] ? batches[s] : by_state[s];
+        by_state[s] -= batches[s];
+    }
+}
+
+/* Counts as queued the runs that the job's batches have not created yet. "" is for all jobs. */
+static int add_queued_of_batches(struct job_db *db, const char *job,
+                                 const uint64_t batches[RUN_STATE_COUNT],
+                                 uint64_t by_state[RUN_STATE_COUNT])
+{
+    const uint64_t live =
+        batches[RUN_QUEUED] + batches[RUN_PLACED] + batches[RUN_PREPARING] + batches[RUN_RUNNING];
+    struct run_filter f = { .limit = 0 };
+
+    run_set_text(f.job, sizeof f.job, str_of(job));
+    return live == 0 ? 0 : sum_runs_to_come(db, f, live, &by_state[RUN_QUEUED]);
+}
+
+static int stats_jobs(struct job_db *db, struct str wanted, size_t jobs_max,
+                      struct job_store_job_stats *jobs, size_t *ret_n)
+{
+    size_t n = 0;
+
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_STATS_JOBS);
+    sys_sqlite_bind_text(&u, wanted.n != 0 ? wanted : STR("*"));
+    sys_sqlite_bind_i64(&u, (int64_t)jobs_max);
+    while (n < jobs_max && sys_sqlite_row(&u)) {
+        memset(&jobs[n], 0, sizeof jobs[n]);
+        run_set_text(jobs[n].job, sizeof jobs[n].job, sys_sqlite_column(&u, 0));
+        jobs[n].last_us = sqlite3_column_int64(u.st, 1);
+        n++;
+    }
+    int r = sys_sqlite_end(&u);
+    for (size_t i = 0; r == 0 && i < n; i++) {
+        uint64_t batches[RUN_STATE_COUNT] = { 0 };
+        u = sys_sqlite_use(&db->sql, JOB_ST_STATS_JOB);
+        sys_sqlite_bind_text(&u, str_of(jobs[i].job));
+        read_states(&u, jobs[i].by_state, batches);
+        r = sys_sqlite_end(&u);
+        r = r != 0 ? r : add_queued_of_batches(db, jobs[i].job, batches, jobs[i].by_state);
+    }
+    *ret_n = n;
+    return r;
+}
+
+int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
+                 struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n)
+{
+    int64_t kept = 0;
+    int64_t documents = 0;
+
+    memset(stats, 0, sizeof *stats);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_STATS_ALL);
+    read_states(&u, stats->by_state, stats->batches);
+    int r = sys_sqlite_end(&u);
+    for (size_t i = 0; i < RUN_STATE_COUNT; i++) {
+        stats->runs += stats->by_state[i] + stats->batches[i];
+    }
+    r = r != 0 ? r : add_queued_of_batches(db, "", stats->batches, stats->by_state);
+    r = r != 0 ? r : job_db_total(db, JOB_DB_KEPT, &kept);
+    stats->kept_bytes = kept > 0 ? (uint64_t)kept : 0;
+    r = r != 0 ? r : job_db_total(db, JOB_DB_JOBS, &documents);
+    stats->jobs = documents > 0 ? (uint64_t)documents : 0;
+    stats->file_bytes = job_db_file_bytes(db);
+    return r != 0 ? r : stats_jobs(db, wanted, jobs_max, jobs, ret_n);
 }

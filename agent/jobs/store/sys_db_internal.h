@@ -6,7 +6,7 @@
  *   sys_db_counters.c       counters: runs by state, and bytes that are kept
  *   sys_db_run.c            runs and idempotency keys
  *   sys_db_body.c           small payloads, outputs and samples
- *   sys_db_job.c            job documents, statistics
+ *   sys_db_job.c            job documents
  *   sys_db_retain.c         retention
  *   sys_db_evict.c          which runs retention deletes first
  *   sys_db_group.c          the pipelines and batches that it deletes whole; which runs were read
@@ -19,7 +19,7 @@
  *   sys_db_keys.c           pages of claims and keys
  *   sys_db_index.c          a narrow index row for each run, for searches
  *   sys_db_placement.c      which nodes keep each ended run
- *   sys_db_find.c           lists and counts
+ *   sys_db_find.c           lists and counts, statistics
  *   sys_db_batch.c          the runs of a batch
  *   sys_db_start.c          the start times of a job's runs
  *
@@ -90,6 +90,7 @@ enum job_db_statement {
     JOB_ST_STATS_ALL,
     JOB_ST_STATS_JOBS,
     JOB_ST_STATS_JOB,
+    JOB_ST_NEWEST_BETWEEN,
     JOB_ST_COUNT_EMPTY,
     JOB_ST_REPLICA_ADD,
     JOB_ST_REPLICA_PUT,
@@ -176,6 +177,7 @@ enum { JOB_DB_TALLIES = 64 };
 /* In the table run_count, the record of a batch is counted twice: under its state like any record,
  * and under the state's name with this prefix. Release 0.2.0 ignores the prefixed rows. */
 #define JOB_DB_BATCHES "batch:"
+#define JOB_DB_HAS_FAILED " IN ('failed','timed_out','lost')"
 
 /* The change that the current transaction has accumulated for one row of run_count. */
 struct job_db_counters {

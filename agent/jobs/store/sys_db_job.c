@@ -1,4 +1,4 @@
-/* Job documents in the database, and statistics. */
+/* Job documents in the database. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -259,73 +259,4 @@ int job_db_delete_job(struct job_db *db, struct str name)
     sys_sqlite_bind_i64(&u, sys_wall_us());
     sys_sqlite_bind_text(&u, name);
     return sys_sqlite_run(&u);
-}
-
-/* --- statistics --- */
-
-/* Reads rows of (state, count). The records of batches are subtracted from by_state, because their
- * runs are counted there. */
-static void read_states(struct sys_sqlite_use *u, uint64_t by_state[RUN_STATE_COUNT],
-                        uint64_t batches[RUN_STATE_COUNT])
-{
-    while (sys_sqlite_row(u)) {
-        struct str name = sys_sqlite_column(u, 0);
-        int64_t n = sqlite3_column_int64(u->st, 1);
-        size_t skip = str_starts(name, JOB_DB_BATCHES) ? sizeof(JOB_DB_BATCHES) - 1 : 0;
-        enum run_state s;
-        if (n > 0 && run_state_parse(str_slice(name, skip, name.n - skip), &s) == 0) {
-            (skip != 0 ? batches : by_state)[s] = (uint64_t)n;
-        }
-    }
-    for (size_t s = 0; s < RUN_STATE_COUNT; s++) {
-        batches[s] = batches[s] < by_state[s] ? batches[s] : by_state[s];
-        by_state[s] -= batches[s];
-    }
-}
-
-static int stats_jobs(struct job_db *db, struct str wanted, size_t jobs_max,
-                      struct job_store_job_stats *jobs, size_t *ret_n)
-{
-    size_t n = 0;
-
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_STATS_JOBS);
-    sys_sqlite_bind_text(&u, wanted.n != 0 ? wanted : STR("*"));
-    sys_sqlite_bind_i64(&u, (int64_t)jobs_max);
-    while (n < jobs_max && sys_sqlite_row(&u)) {
-        memset(&jobs[n], 0, sizeof jobs[n]);
-        run_set_text(jobs[n].job, sizeof jobs[n].job, sys_sqlite_column(&u, 0));
-        jobs[n].last_us = sqlite3_column_int64(u.st, 1);
-        n++;
-    }
-    int r = sys_sqlite_end(&u);
-    for (size_t i = 0; r == 0 && i < n; i++) {
-        uint64_t batches[RUN_STATE_COUNT] = { 0 };
-        u = sys_sqlite_use(&db->sql, JOB_ST_STATS_JOB);
-        sys_sqlite_bind_text(&u, str_of(jobs[i].job));
-        read_states(&u, jobs[i].by_state, batches);
-        r = sys_sqlite_end(&u);
-    }
-    *ret_n = n;
-    return r;
-}
-
-int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
-                 struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n)
-{
-    int64_t kept = 0;
-    int64_t documents = 0;
-
-    memset(stats, 0, sizeof *stats);
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_STATS_ALL);
-    read_states(&u, stats->by_state, stats->batches);
-    int r = sys_sqlite_end(&u);
-    for (size_t i = 0; i < RUN_STATE_COUNT; i++) {
-        stats->runs += stats->by_state[i] + stats->batches[i];
-    }
-    r = r != 0 ? r : job_db_total(db, JOB_DB_KEPT, &kept);
-    stats->kept_bytes = kept > 0 ? (uint64_t)kept : 0;
-    r = r != 0 ? r : job_db_total(db, JOB_DB_JOBS, &documents);
-    stats->jobs = documents > 0 ? (uint64_t)documents : 0;
-    stats->file_bytes = job_db_file_bytes(db);
-    return r != 0 ? r : stats_jobs(db, wanted, jobs_max, jobs, ret_n);
 }

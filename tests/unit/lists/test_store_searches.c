@@ -187,7 +187,7 @@ TEST(counts_from_the_counters_equal_those_of_a_scan)
     }
     start_count(f, NULL, "b", (struct run_filter){ 0 });
     await(f, 1);
-    assert_int_equal(counts[RUN_QUEUED] + counts[RUN_FAILED], 90);
+    assert_int_equal(counts[RUN_QUEUED] + counts[RUN_FAILED], 100);
     execute_sql(f, "DELETE FROM card WHERE job = 'a'"); /* a scan would now count nothing */
     start_count(f, NULL, "a", (struct run_filter){ .from = ids[10] });
     await(f, 1);
