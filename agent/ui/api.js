@@ -48,15 +48,15 @@ export async function send(path, body, method = 'POST', type = 'application/octe
 	return answer.json().catch(() => ({}));
 }
 
-// An answer is used again for `age` seconds.
+// Gives an earlier answer if it is at most `age` seconds old.
 export const answers = new Map();
 export function get(path, age = 0) {
 	const old = answers.get(path);
-	if (old?.until > Date.now()) return old.promise;
-	const entry = {until: Date.now() + age * 1000};
+	if (Date.now() - old?.at < age * 1000) return old.promise;
+	const entry = {at: Date.now()};
 	answers.set(path, entry);
 	entry.promise = call(path, {signal: AbortSignal.timeout(15000)}).then(a => a.json());
-	entry.promise.catch(e => e.status === 403 || (entry.until = 0));
+	entry.promise.catch(e => e.status === 403 || (entry.at = 0));
 	return entry.promise;
 }
 
@@ -68,6 +68,9 @@ export const maybe = (path, age) => get(path, age).catch(e => {
 
 // Gives a list of runs with only the members that say how each went.
 export const getSummaries = (path, age) => get(`${path}&summary=true`, age);
+
+// Gives `counts` by state and `failed_jobs`, as the nodes have counted the runs that match the filter.
+export const getCounts = (filter, age) => getSummaries(`runs${query({...filter, limit: 1, counts: true})}`, age);
 
 // Gives the newest 40 runs of each of 100 jobs at most, or the runs with these ids, as `lists` by name or id.
 export const summarize = async (kind, names, age) =>

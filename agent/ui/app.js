@@ -81,7 +81,7 @@ function draw() {
 	if (drawn !== view?.path) {
 		if (drawn !== undefined || view === signIn) ($('#token') ?? $('h1')).focus();
 		drawn = view.path;
-		scrollTo(0, 0);
+		scrollTo(0, history.state ?? 0);
 	}
 }
 
@@ -107,7 +107,7 @@ async function load({page, name, q}) {
 		if (!(e.status < 429 || e instanceof URIError)) throw e;
 		const kind = page.slice(0, -1), unknown = e.status === 404 && name;
 		return () => [title(unknown ? `There is no ${kind} ${decodeURIComponent(name)}` : capital(e.message),
-			unknown && kind !== 'job' && 'It may be older than what the cluster keeps.'),
+			unknown && /run|worker/.test(kind) && 'It may be older than what the cluster keeps.'),
 		note(unknown && LISTS[page] ? link(page, `All ${page}`) : link('', 'Overview'))];
 	}
 }
@@ -139,6 +139,7 @@ onhashchange = () => {
 	if (answers.size > 500) answers.clear();
 	update();
 };
+addEventListener('scrollend', () => drawn === address().path && history.replaceState(scrollY, '')); // for Back
 onresize = () => view && draw(); // the graph of a pipeline is laid out for the width
 onpointermove = onkeyup = () => input = Date.now();
 document.onvisibilitychange = update;

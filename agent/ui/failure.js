@@ -37,7 +37,7 @@ async function readLogEnd(id) {
 	if (run.batch?.counts) [run] = (await get(`runs?batch=${id}&state=${FAILED}&limit=1`)).runs;
 	if (!run) return undefined;
 	const a = {id: run.id, ...findFailedAttempt(run) ?? run};
-	// The record of an earlier attempt has no sizes.
+	// The record of an earlier attempt lacks the size of its log.
 	let tail = a.log_bytes === 0 ? [] : await readTail(a, 'stderr');
 	if (!tail[0] && a.output_bytes !== 0) tail = await readTail(a, 'stdout');
 	const text = tail.map(line => cutMiddle(line, LINE_MAX, '…')).join('\n');

@@ -1,12 +1,12 @@
 // One job, and what was learned of it.
-import {action, among, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, failed, finding, get, getSummaries,
-	h, kindsOf, learn, link, list, mark, maybe, note, number, percent, range, section, since, span, sum, table, time,
-	title, todo, WAITING, without} from './kit.js';
+import {action, among, app, axis, bytes, capital, clock, compareWithBest, copy, count, enc, facts, FAILED, finding, get,
+	getCounts, getSummaries, h, kindsOf, learn, link, list, mark, maybe, note, number, percent, range, section, span, sum,
+	table, time, title, todo, WAITING, without} from './kit.js';
 import {showDescription} from './failure.js';
 import {findSuccess, nextOf, runBars} from './jobs.js';
 import {describeProblems, findFailure, queueButton} from './problems.js';
 import {loadRevisionsPage} from './revisions.js';
-import {groupFailures} from './runs.js';
+import {loadFailures, showFailures} from './runs.js';
 import {runNow} from './submit.js';
 import {loadResults, pauseButton, triggersTable} from './triggers.js';
 import {workersTable} from './workers.js';
@@ -19,7 +19,8 @@ function times({on}) {
 		return [h('', h('b', c.kind.brand), h('small', c.kind.words)), h('.track', {class: best},
 			mark('pale', Math.min(1, x * c.spread) - x / c.spread, x / c.spread), mark('stem', x),
 			h('i.dot', {css: {left: percent(x), padding: `${4 + 7 * Math.sqrt(c.share)}px`}})),
-		h('', h('b', span(c.seconds)), h('small', c.runs ? `${number(c.share * 100)} % of runs` : 'not tried'))];
+		h('', h('b', span(c.seconds)), h('small', on[1] && compareWithBest(c, on[0])),
+			h('small', count(c.revision_runs + c.earlier_runs, 'run')))];
 	}));
 }
 
@@ -40,24 +41,28 @@ const listCallbacks = ({callbacks = []}) => callbacks[0] && section('Last call-b
 		h('span', {class: /failed|gone/.test(c.state) && 'bad'}, c.state, c.detail && `: ${c.detail}`),
 		number(c.tries)])));
 
-// `n` things need a look. `recent` has the job's runs of the last 24 hours.
-function describeHealth(n, failure, health, runs, recent) {
+// `n` things need a look. `day` has the counts of the job's runs in the last 24 hours.
+function describeHealth(n, failure, health, runs, day) {
+	const has = codes => health.problems?.some(p => codes.includes(p.code)), bad = among(day.counts, FAILED);
+	if (app.trouble) return 'Its health is not known.';
 	if (failure && !failure.acknowledged) return 'Its last run failed.';
 	if (n) return n > 1 ? `${n} things need a look.` : 'One thing needs a look.';
+	if (has(['members_draining'])) return 'No run is accepted: all nodes are draining.';
 	if (failure) return 'Its last failure is acknowledged.';
-	if (recent.some(failed)) return `${recent.filter(failed).length} of its last ${count(recent.length, 'run')} failed.`;
-	const isWhole = health.problems?.every(p => !['list_incomplete', 'node_silent'].includes(p.code));
-	if (!isWhole || health.partial?.[0]) return 'Its health is not fully known.';
+	if (bad) return `${count(bad, 'run')} failed in the last 24 hours.`;
+	if (!health.problems || has(['list_incomplete', 'node_silent']) || health.partial?.[0] || day.partial?.[0]) {
+		return 'Its health is not fully known.';
+	}
 	return runs[0] ? 'All is well.' : 'It has no runs.';
 }
 
 export default async function (name, q) {
 	const job = await get(`jobs/${enc(name)}`), own = `job=${enc(name)}`;
 	if (q.revisions) return loadRevisionsPage(job, q);
-	const [page, counted, {nodes}, {triggers = []}, {lacks = []}, working] = await Promise.all([
-		getSummaries(`runs?${own}&limit=80`), getSummaries(`runs?${own}&since=7d&limit=1&counts=true`, 4),
-		maybe('nodes', 30), maybe(`triggers?${own}`), maybe(`jobs/${enc(name)}/lacks`, 10),
-		job.worker ? maybe(`workers?${own}`) : {}]);
+	const [page, counted, day, {nodes}, {triggers = []}, {lacks = []}, working] = await Promise.all([
+		getSummaries(`runs?${own}&limit=80`), getCounts({job: name, since: '7d'}, 4),
+		getCounts({job: name, since: '24h'}, 4), maybe('nodes', 30), maybe(`triggers?${own}`),
+		maybe(`jobs/${enc(name)}/lacks`, 10), job.worker ? maybe(`workers?${own}`) : {}]);
 	const {runs} = page, {counts} = counted, {workers = []} = working;
 	const profile = counts?.succeeded ? await maybe(`profiles/${enc(name)}`, 10) : {};
 	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
@@ -68,7 +73,8 @@ export default async function (name, q) {
 			.then(older => findSuccess(older.runs)))]);
 	const problems = (health.problems ?? [])
 		.filter(p => p.kind === 'job' && p.subject === name && p.code !== 'queue_paused');
-	const failure = findFailure(problems, name), recent = runs.filter(r => !r.debug && since(r.ended_at) < 86400);
+	const failure = findFailure(problems, name);
+	const earlier = failure ? [] : await loadFailures(day, {since: '24h'});
 	const things = [job.queue_paused && ['paused', 'paused', 'Its queue is paused',
 		`Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
 		slower && ['slower', 'warn', 'Its newest image is slower',
@@ -83,9 +89,9 @@ export default async function (name, q) {
 		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})],
 			link('jobs', 'Jobs')),
 	showDescription(job),
-	h('section', h('h2.finding', describeHealth(open, failure, health, runs, recent)),
+	h('section', h('h2.finding', describeHealth(open, failure, health, runs, day)),
 		without(health, page, counted, working, sent, ...results),
-		todo([...describeProblems(problems), ...things, ...failure ? [] : groupFailures(recent.filter(failed))])),
+		todo([...describeProblems(problems), ...things]), showFailures(earlier.map(f => ({...f, job: null})))),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
 	h('section', counts?.succeeded && kinds[1] && h('h2.finding', finding(l, kinds)),
 		h('.two.aside', times(l), facts('pairs', {

@@ -36,9 +36,10 @@ function matchesFilter({name, description, labels = {}}, filter = '') {
 }
 
 // Gives the icon and the word for a job's state.
-function describeState(job, failure, counts) {
+function describeState(job, failure, counts, triggers) {
 	if (failure && !failure.acknowledged) return ['failed', job.queue_paused ? 'failed, paused' : 'failed'];
 	if (job.queue_paused) return ['paused', 'paused'];
+	if (triggers.some(t => t.job === job.name && t.paused)) return ['paused', 'trigger paused'];
 	if (failure) return ['cancelled', 'acknowledged'];
 	return counts?.running ? ['running', 'running'] : [counts?.succeeded && 'succeeded'];
 }
@@ -75,7 +76,7 @@ export default async function (_, q) {
 		table('jobs', `Job|~Last 40 runs|>Failed|>Last success|>Usually takes|${
 			areKindsMixed ? '~Best processor|>Gain|' : ''}>Next`, jobs.slice(0, limit).map(j => {
 			const l = learned.get(j.name), c = counts.get(j.name), n = among(c, FAILED), next = nextOf(triggers, j.name);
-			const [state, word] = describeState(j, failures.get(j.name), c);
+			const [state, word] = describeState(j, failures.get(j.name), c, triggers);
 			return [j.name, [icon(state), jobLink(j.name), word && quiet(` ${word}`),
 				j.description && h('small', j.description.trim().split('\n')[0])],
 			latest.get(j.name)?.bars, n && h('span.bad', number(n)), showLastSuccess(j.name, c), span(l?.usual),

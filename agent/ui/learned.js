@@ -28,26 +28,35 @@ export function kindsOf(nodes = []) {
 export function learn(profile, kinds) {
 	const on = (profile?.classes ?? []).map(c => ({...c, kind: kinds.find(k => k.id === c.class)}))
 		.filter(c => c.kind?.slots && c.seconds > 0).sort(by(c => c.seconds));
-	const runs = profile?.runs ?? 0, weight = sum(on, c => c.runs), young = runs < ENOUGH_RUNS;
-	// A difference counts only as far as it exceeds what the two times may be off.
+	const runs = profile?.runs ?? 0, weight = sum(on, c => c.runs);
+	// As in `agent profile`, a difference counts only if it exceeds what the two times may be off.
 	const slower = c => c.seconds / on[0].seconds >= NEAR * c.spread * on[0].spread;
-	const gain = on.at(-1)?.seconds / on[0]?.seconds, gains = !young && on.some(slower);
+	const gain = on.at(-1)?.seconds / on[0]?.seconds, gains = on.some(slower), young = !gains && runs < ENOUGH_RUNS;
 	for (const c of on) {
-		c.share = c.runs / weight || 0;
-		c.best = gains && !slower(c);
+		c.share = c.runs / sum(profile.classes, other => other.runs) || 0;
+		c.isSlower = slower(c);
+		c.best = gains && !c.isSlower;
 	}
 	return {job: profile?.job, runs, on, young, gain, gains, cpu: runs * profile?.cpu_seconds,
-		usual: weight ? sum(on, c => c.share * c.seconds) : null};
+		usual: weight ? sum(on, c => c.runs * c.seconds) / weight : null};
 }
 
 export const learnAll = ({profiles = []}, kinds) =>
 	new Map(profiles.map(p => [p.job, learn(p, kinds)]));
 
-export function finding({runs, on, young, gain, gains}, kinds) {
-	const best = on.filter(c => c.best), tried = on.filter(c => c.runs).length;
-	if (young) return `Still learning: ${count(runs, 'run')} on ${tried} of ${kinds.length} kinds.`;
-	if (!gains) return 'It runs as well on any processor here.';
-	const cause = on[0].kind.has.find(f => !on.at(-1).kind.has.includes(f));
+const findLacks = (c, best) => ['aes', 'sha', 'avx2', 'avx512'].filter(f => best.features[f] && !c.features[f]);
+
+// Gives the column AGAINST THE BEST of `agent profile`.
+export function compareWithBest(c, best) {
+	if (!c.isSlower) return c === best ? 'best' : 'no clear difference';
+	const lacks = list(findLacks(c, best));
+	return `${short(c.seconds / best.seconds)} × as long${lacks && `; lacks ${lacks}`}`;
+}
+
+export function finding({runs, on, gain, gains}, kinds) {
+	if (!on[1]) return `Still learning: ${count(runs, 'run')} on ${on.length} of ${kinds.length} kinds.`;
+	if (!gains) return `No clear difference between the processors after ${count(runs, 'run')}.`;
+	const cause = list(findLacks(on.at(-1), on[0])).toUpperCase();
 	return `${short(gain)} times as fast on ${cause ? `a processor with ${cause}` : on[0].kind.brand}${
-		sum(best, c => c.share) > 0.5 ? ', so that is where it runs' : ''}.`;
+		sum(on, c => c.best && c.share) > 0.5 ? ', so that is where it runs' : ''}.`;
 }

@@ -40,6 +40,7 @@ async function read(path, find, signal) {
 	await lines(`${path}&follow=true&times=true${pre.last ? `&since=${pre.last}` : find ? '' : `&tail=${KEPT}`}`,
 		{signal}, (whole, rest) => {
 			const follows = atEnd(box), wasEmpty = !pre.firstElementChild, wasBinary = binaryLogs.has(path), rows = [];
+			const wasFull = pre.childElementCount >= KEPT;
 			for (const text of whole) {
 				const at = text.slice(0, text.indexOf(' '));
 				if (skip > 0 && (at < pre.last || at === pre.last && skip--)) continue;
@@ -57,7 +58,8 @@ async function read(path, find, signal) {
 			for (let n = pre.childElementCount - kept; n > 0; n--) pre.firstChild.remove();
 			box.unseen = follows ? 0 : (box.unseen ?? 0) + rows.length;
 			if (follows) box.scrollTop = box.scrollHeight;
-			if (!follows || wasEmpty || binaryLogs.has(path) !== wasBinary) app.draw();
+			const hasFilled = !wasFull && pre.childElementCount >= KEPT;
+			if (!follows || wasEmpty || hasFilled || binaryLogs.has(path) !== wasBinary) app.draw();
 		});
 	pre.complete = true;
 	app.draw();
@@ -81,5 +83,6 @@ export default function (path, live, end, find = '') {
 		onscroll: ({target}) => target.unseen && atEnd(target) && (target.unseen = 0, app.draw())},
 	h('pre', {own: true, key}), note && h('p.quiet', note), end && h('p.bad', end)),
 	unseen ? h('button.plain', {onclick: () => box.scrollTop = box.scrollHeight},
-		`Go to the end, ${unseen} new lines`) : live && 'Following the end', find && pre && countMatches(pre)];
+		`Go to the end, ${unseen} new lines`) : live && 'Following the end', pre && (find ? countMatches(pre)
+		: pre.childElementCount >= KEPT && 'Only its last lines are shown. Save gives all.')];
 }

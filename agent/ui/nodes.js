@@ -25,12 +25,12 @@ function row(n, best, members) {
 		n.slots > 32 ? meter(n.running / n.slots) : h('.slots', Array.from({length: n.slots}, (_, i) =>
 			h('i', {class: i < best ? 'best' : i >= n.running && 'free'}))), of(n.running, n.slots),
 		meter(n.memory_reserved_bytes / n.memory_bytes), `${bytes(n.memory_reserved_bytes)} of ${bytes(n.memory_bytes)}`,
-		[inactive ? h('span.bad', inactive) : quiet(drains ? `Drains, ${n.running} still running`
+		[inactive ? h('span.bad', inactive) : quiet(drains ? `Drains, ${n.running} still running, ${n.queued} waiting`
 			: list([n.load && `load ${short(n.load[0])}`, n.queued && `${n.queued} waiting`])),
 			has.map(([what, out]) => h('small', {class: out && 'bad'}, list([what, out])))],
 		action(`drain ${n.name}`, drains ? 'Resume' : 'Drain',
-			{right: 'admin', kind: 'plain', busy: drains ? 'Resuming' : 'Draining',
-			ask: !drains && n.running && `Drain ${n.name}, with ${count(n.running, 'run')} in progress?`,
+			{right: 'admin', busy: drains ? 'Resuming' : 'Draining',
+			ask: !drains && `Drain ${n.name}, with ${count(n.running, 'run')} in progress?`,
 			run: () => send(`nodes/${enc(n.name)}/drain`, {draining: !drains})})];
 }
 
@@ -39,7 +39,7 @@ function poolsTable({pools, unfit = []}) {
 		: quiet('never seen');
 	return section('Pools', 'what each has, what it wants, and why', '',
 		table('pools', 'Pool|~Machine|>Has|>Wants|>~Ordered|>~Maximum|Why', pools.map(p => [p.name, p.name, size(p.machine),
-			`${p.machines}`, `${p.wanted}`, `${p.ordered}`, p.maximum || quiet('none'),
+			`${p.machines}`, `${p.wanted}`, `${p.ordered}`, `${p.maximum}`,
 			h('span', {class: p.reason === 'late' && 'bad'}, capital(p.why))])),
 		unfit.map(u => note(`No node and no pool fits ${count(u.runs, 'waiting run')} of ${u.job ?? 'one-offs'}.`)));
 }
@@ -58,6 +58,7 @@ export default async function (only) {
 		get('nodes'), maybe('history', 30), maybe('profiles?classes=true', 10),
 		maybe('runs?state=running&batch=any&limit=500', 4), maybe('members'), maybe('workers', 4),
 		only ? {} : maybe('advice', 30), only ? {} : get('pools', 2).catch(() => ({}))]);
+	if (only && !answer.nodes.some(n => n.name === only && n.state !== 'left')) throw Object.assign(Error(), {status: 404});
 	const {runs = []} = active, {workers = []} = working;
 	const nodes = answer.nodes.filter(n => n.state !== 'left'), live = field => sum(nodes.filter(up), n => n[field]);
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);

@@ -1,13 +1,13 @@
 // The first page: what needs a look comes first.
-import {among, bars, by, bytes, clock, count, FAILED, get, getSummaries, h, hours, icon, jobLink, kindsOf, learnAll,
+import {among, app, bars, by, bytes, clock, count, FAILED, get, getCounts, h, hours, icon, jobLink, kindsOf, learnAll,
 	link, list, maybe, meter, nameOf, note, now, number, of, query, quiet, schedule, section, since, span, sum, table,
 	time, title, todo, took, up, WAITING, without} from './kit.js';
 import {describeProblems, findFailure} from './problems.js';
-import {groupFailures} from './runs.js';
+import {loadFailures, showFailures} from './runs.js';
 import firstSteps from './first.js';
 import savings from './savings.js';
 
-const SHOWN = 5;
+const SHOWN = 5, DAY = {since: '24h'};
 
 export function silence(node, members = []) {
 	const ms = members.find(m => m.name === node.name && m.state !== 'alive')?.state_ms;
@@ -19,7 +19,7 @@ const quota = q => note(`Quota of ${q.prefix}: `, list(Object.entries(q.used).ma
 
 function day({buckets, step_seconds: step}) {
 	const end = b => new Date(Date.parse(b.at) + step * 1000);
-	return section('Last 24 hours', ['runs, ', h('span.bad', 'failed'), ' ones in red'],
+	return section('Last 24 hours', ['ends of runs and of their retries, ', h('span.bad', 'failed'), ' ones in red'],
 		link('runs', 'All runs'), bars(buckets.map(b => {
 			const value = among(b, `${FAILED},succeeded,cancelled`), bad = among(b, FAILED);
 			return {key: b.at, value, bad, to: `runs${query({since: b.at, until: end(b).toISOString()})}`,
@@ -48,10 +48,11 @@ function next(triggers) {
 	}), 'bare line'));
 }
 
-// `earlier` has the failed runs of the last 24 hours that no problem stands for.
+// `earlier` has the jobs that failed in the last 24 hours, and that no problem stands for.
 function writeHeading(problems, earlier, hasFailures) {
+	if (app.trouble) return 'The state of the cluster is not known';
 	const n = problems.filter(p => !p.acknowledged).length, word = ['One', 'Two', 'Three', 'Four', 'Five'][n - 1] ?? n;
-	const names = [...new Set(earlier.map(nameOf))];
+	const names = earlier.map(f => f.name || 'a one-off run');
 	const named = names[3] ? `${list(names.slice(0, 2))} and ${names.length - 2} others`
 		: list(names).replace(/, (?=[^,]*$)/, ' and ');
 	if (n) return `${word} ${n > 1 ? 'things need' : 'thing needs'} a look${named && `, and ${named} failed earlier`}`;
@@ -60,10 +61,10 @@ function writeHeading(problems, earlier, hasFailures) {
 }
 
 export default async function (_, q) {
-	const [status, history, profiles, active, {problems}, {triggers = []}, {jobs = []}, bad] = await Promise.all([
+	const [status, history, profiles, active, {problems}, {triggers = []}, {jobs = []}, counted] = await Promise.all([
 		get('status'), maybe('history', 10), maybe('profiles?classes=true', 10), get('runs?state=running&limit=6'),
 		get('problems'), maybe('triggers', 4), maybe('jobs?limit=1000', 20),
-		getSummaries(`runs?state=${FAILED}&since=24h&limit=200`, 4)]);
+		getCounts(DAY, 4)]);
 	const ended = states => history.buckets && sum(history.buckets, b => among(b, states));
 	const total = sum(Object.values(status.runs));
 	const nodes = status.nodes.filter(n => n.state !== 'left');
@@ -73,23 +74,25 @@ export default async function (_, q) {
 	}
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
 	const saved = await savings(status, kinds, learned);
-	const earlier = bad.runs.filter(r => !r.debug && !findFailure(problems, r.job));
+	const earlier = (await loadFailures(counted, DAY)).filter(f => !f.isDeleted && !findFailure(problems, f.name));
+	const bad = among(counted.counts, FAILED);
 	return () => {
 		const n = problems.length, ordered = problems.toSorted(by(p => !!p.acknowledged));
-		return [title(writeHeading(problems, earlier, ended(FAILED)), [
+		return [title(writeHeading(problems, earlier, bad || ended(FAILED)), [
 			nodes[0] && `${nodesUp(nodes)}. `, `${count(status.runs.running, 'run')} in progress, `,
-			`${number(among(status.runs, WAITING))} waiting. `, history.buckets &&
-				`${of(ended(FAILED), ended(`${FAILED},succeeded,cancelled`))} failed in the last 24 hours.`]),
+			`${number(among(status.runs, WAITING))} waiting. `,
+			`${of(bad, among(counted.counts, `${FAILED},succeeded,cancelled`))} failed in the last 24 hours.`]),
 		status.cluster.quotas?.map(quota),
 		todo(describeProblems(q.all ? ordered : ordered.slice(0, SHOWN), status, jobs)),
 		!q.all && n > SHOWN && h('p.more', link('overview?all=1', `${n - SHOWN} more`)),
 		earlier[0] && section('Earlier failures', 'in the last 24 hours', link('runs?state=failed', 'All failed runs'),
-			todo(groupFailures(earlier, jobs))),
+			showFailures(earlier, !q.all && 'overview?all=1')),
 		saved(), history.buckets?.[0] && day(history), h('.two', running(active, learned), next(triggers))];
 	};
 }
 
 export function nodesUp(nodes) {
+	if (app.trouble) return 'The state of the nodes is not known';
 	const n = nodes.filter(up).length;
 	return `${n < nodes.length ? `${n} of ` : ''}${count(nodes.length, 'node')} ${nodes[1] ? 'are' : 'is'} up`;
 }

@@ -100,7 +100,9 @@ export function action(id, label, {right, run, ask, busy, kind, key}) {
 		say({busy: true});
 		const text = await (async () => run())().catch(e => e.message);
 		if (busy) await app.update();
+		shown.clear(); // a table under the pointer would keep a row that the action has removed
 		say({text: typeof text === 'string' && text});
+		if (document.activeElement === document.body) $('h1')?.focus({preventScroll: true}); // the button is gone
 	}
 	const onclick = () => off ? say({text: off}) : state.busy || (!ask ? go() : dialog(ask, () =>
 		choices(h('button.main', {onclick: () => (close(), go()), autofocus: ''}, label))));
@@ -132,7 +134,8 @@ export function payloadDialog(question, label, run, below, text) {
 	said.delete('payload');
 	dialog(question, () => [
 		h('label', 'Payload ', quiet('it comes on standard input'), h('textarea', {rows: 4}, text)),
-		h('label', quiet('or '), h('input', {type: 'file'})), below?.(),
+		h('label', quiet('or '), h('input', {type: 'file',
+			onchange: e => $('dialog textarea').disabled = e.target.files.length > 0})), below?.(),
 		choices(action('payload', label, {right: 'submit', kind: 'main', key: 'Control+Enter', busy: label,
 			run: () => run($('dialog input').files[0] ?? $('dialog textarea').value)}))]);
 }

@@ -49,18 +49,20 @@ function placeVertices(ranks, size) {
 // Gives a batch the nodes of its newest runs, the busiest first, and a run that failed.
 async function loadItems(step) {
 	const {id, batch, ended_at: ended} = step.run, path = `runs?batch=${id}&state=`;
-	const [{runs = []}, bad] = await Promise.all([
+	const [{runs = []}, bad, {paused}] = await Promise.all([
 		ended ? maybe(`${path}succeeded,failed&limit=100`, 30) : maybe(`${path}running,succeeded&limit=100`, 3),
-		among(batch.counts, FAILED) ? maybe(`${path}${FAILED}&limit=1`, 3) : {}]);
+		among(batch.counts, FAILED) ? maybe(`${path}${FAILED}&limit=1`, 3) : {}, ended ? {} : maybe(`batches/${id}`, 3)]);
 	step.nodes = groups(runs.filter(r => r.node), r => r.node).sort(by(g => -g.length)).map(g => g[0].node);
+	step.isPaused = paused;
 	step.failure = bad.runs?.[0];
 }
 
-function describeStep({run, state, detail, after = []}, steps) {
+function describeStep({run, state, detail, isPaused, after = []}, steps) {
 	const all = run?.batch?.counts, bad = among(all, FAILED);
 	const open = after.filter(job => !steps.some(s => s.job === job && s.run?.ended_at));
 	if (!run) return state !== 'awaited' ? list([state, detail]) : open[0] ? `waits for ${list(open)}` : 'has yet to start';
-	return !all ? outcome(run) : list([`${of(all.succeeded, run.batch.count)} done`, bad && `${number(bad)} failed`,
+	return !all ? outcome(run) : list([isPaused && `paused, ${number(all.queued)} waiting`,
+		`${of(all.succeeded, run.batch.count)} done`, bad && `${number(bad)} failed`,
 		all.running && `${number(all.running)} running`, state === 'cancelled' && state]);
 }
 
@@ -77,7 +79,7 @@ function drawStep(step, css, {shown, steps, kinds, learned}) {
 		title: list([nameOf(run), words, run.detail, place, kind?.words, best && 'where it runs best'])},
 	h('p', icon(state), link(`runs/${run.id}`, h('b', nameOf(run))), quiet(span(seconds))),
 	h('small', {class: failed(run) && 'bad'}, words), h('small', {class: best && 'best'}, place),
-	failed(run) ? h('.buttons', h('a.button', {href: `#/runs/${(step.failure ?? run).id}?show=log`}, 'Log'), retry([run]))
+	failed(run) ? h('.buttons', h('a.button', {href: `#/runs/${(step.failure ?? run).id}?show=log`}, 'Log'), retry(run))
 	: [h('small', {class: best && 'best'}, kind?.words), (all || share > 0) && h('.meter', mark('', share),
 		all && mark('bad', among(all, FAILED) / run.batch.count, share))]);
 }

@@ -1,7 +1,7 @@
 // The entries of the nodes' list of problems, as rows for todo().
 import {action, capital, count, enc, h, query, quiet, send, since, time} from './kit.js';
 import {showDescription, showLogEnd} from './failure.js';
-import {failureButtons} from './runs.js';
+import {lastRunButton, retry} from './runs.js';
 
 const LOGS_MAX = 10; // a page reads the logs of so many rows at most
 
@@ -23,7 +23,7 @@ function describeProblem(p, hasLog, status, jobs) {
 	const toSubject = status && subject && h('a.button', {href: `#/${kind}s/${enc(subject)}`}, capital(kind));
 	if (code === 'job_failed') {
 		return [key, 'failed', what, [below, description, hasLog && id && showLogEnd(id, at)],
-			id ? failureButtons([{id}]) : toSubject];
+			id ? [lastRunButton(id), retry({id})] : toSubject];
 	}
 	if (code === 'queue_paused') {
 		const queued = status.jobs.find(j => j.name === subject)?.queued;

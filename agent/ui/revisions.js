@@ -32,7 +32,7 @@ async function loadRevisions(job, pages) {
 }
 
 // If-Match keeps the button from undoing a change that the page has not shown.
-const makeRollbackButton = ({name, revision}, to) => action(`rollback ${to}`, `Roll back to ${to}`, {
+const makeRollbackButton = ({name, revision}, to) => action('rollback', `Roll back to ${to}`, {
 	right: 'apply', kind: 'main', busy: 'Rolling back', ask: `Apply revision ${to} of ${name} again?`,
 	async run() {
 		const headers = {'If-Match': `"${revision}"`};

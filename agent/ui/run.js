@@ -4,6 +4,7 @@ import {$, action, among, axis, bytes, capital, choice, clock, copy, count, curv
 	now, of, openRun, outcome, query, save, searchField, section, send, short, since, span, spoken, table, time, title,
 	took, without} from './kit.js';
 import {findFailedAttempt, showDescription, showLogEnd} from './failure.js';
+import {queueButton} from './problems.js';
 import {pathOf, retry, runsTable} from './runs.js';
 import {changeAndRun, readPayloadText} from './submit.js';
 import log, {binaryLogs} from './log.js';
@@ -27,7 +28,7 @@ function head(run, below, button) {
 	[copy('Copy link', location.href), button, run.ended_at && deleteButton(run), !run.ended_at
 		? action('cancel', 'Cancel', {right: 'submit', key: 'c', busy: 'Cancelling',
 			ask: `Cancel ${n ? count(n, 'run') : 'this run'} of ${nameOf(run)}?`, run: () => send(`${pathOf(run)}/cancel`)})
-		: run.state !== 'succeeded' ? retry([run], {kind: 'main', key: 'r'})
+		: run.state !== 'succeeded' ? retry(run, {kind: 'main', key: 'r'})
 		: !run.batch?.counts && action('again', 'Run again',
 			{right: 'submit', run: () => send(`runs/${run.id}/again/current`).then(openRun)})],
 	[link('runs', 'Runs'), ' / ', run.job && [jobLink(run.job), ' / '], h('code', run.id)]);
@@ -62,7 +63,7 @@ function timeline(attempts, chosen, to) {
 }
 
 function used(run, a, samples, length) {
-	const last = samples.at(-1), all = a === run && run.resources || last || {}, limit = run.limits.memory_bytes;
+	const last = samples.at(-1), all = a === run && run.resources || last || {}, limit = (a.limits ?? run.limits).memory_bytes;
 	const rate = value => samples.map((s, i) => [s.t / length,
 		Math.max(0, value(s) - (i && value(samples[i - 1]))) / (s.t - (i && samples[i - 1].t) || 1)]);
 	const peak = a.memory_peak_bytes ?? all.memory_peak_bytes ?? last?.memory_bytes, oom = a.reason === 'oom' && 'bad';
@@ -92,18 +93,19 @@ function filesTable(run, {files = [], problem}, limit, to) {
 async function batch(run) {
 	const [b, page, graph, job] = await Promise.all([get(pathOf(run)),
 		get(`runs?batch=${run.id}&state=${FAILED}&limit=20`), pipeline(run),
-		run.job ? maybe(`jobs/${enc(run.job)}`, 30) : {}]);
+		run.job ? maybe(`jobs/${enc(run.job)}`, 4) : {}]);
 	const {runs} = page, good = b.counts.succeeded / b.count, verb = b.paused ? 'resume' : 'pause';
 	return () => [head(run, run.ended_at ? ['It ended at ', time(run.ended_at, 8), '.']
-		: `${list([`${b.counts.running} running`, `${b.counts.queued} waiting`, b.paused ? 'paused'
-			: b.remaining_seconds && `about ${span(b.remaining_seconds)} to go`])}.`,
-	!run.ended_at && action('hold', capital(verb),
-		{right: 'submit', busy: 'Telling its node', run: () => send(`${pathOf(run)}/${verb}`)})),
+		: `${list([`${b.counts.running} running`, `${b.counts.queued} waiting`, job.queue_paused ? 'its job is paused'
+			: b.paused ? 'paused' : b.remaining_seconds && `about ${span(b.remaining_seconds)} to go`])}.`,
+	run.ended_at ? save('Save the output', `${pathOf(run)}/output`, `${nameOf(run)}-${run.id.slice(-4)}.out`)
+		: job.queue_paused ? queueButton(job) : action('hold', capital(verb),
+			{right: 'submit', busy: 'Telling its node', run: () => send(`${pathOf(run)}/${verb}`)})),
 	runs[0] && h('.cause', h('p', link(`runs/${runs[0].id}`, 'Its newest failed run'), ` ${fate(runs[0])}.`),
 		showDescription(job), showLogEnd(runs[0].id, runs[0].ended_at)),
 	h('.meter.tall', mark('', good), mark('bad', among(b.counts, FAILED) / b.count, good)), graph(),
 	section('Failures', runs[0] ? `the newest ${of(runs.length, among(b.counts, FAILED))}` : 'none',
-		link(`runs?batch=${run.id}`, `All ${count(b.count, 'run')}`), without(page), runsTable(runs))];
+		link(`runs?batch=${run.id}`, 'Its runs and their logs'), without(page), runsTable(runs))];
 }
 
 // Scrolls to the log, once for each visit of an address that asks for it.
@@ -163,19 +165,20 @@ export default async function (id, q) {
 		graph(), h('.two.uneven', section('Log', h('span.tabs', ['both', 'stderr', 'stdout'].map(name =>
 			choice(to({stream: name}), name === stream, name))),
 				[follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], search, box,
-				whyStderr && note(whyStderr, run.output_bytes && file('Save the output', `output?attempt=${run.attempt}`, 'out'))),
+				whyStderr && note(whyStderr, a.output_bytes && file('Save the output', `output${which}`, 'out'))),
 		used(run, a, samples, Math.max(samples.at(-1)?.t ?? 0, !a.ended_at && usual))),
 		payload && section('Payload', run.cause?.content_type, copy('Copy', payload),
 			h('pre.log.payload', {tabindex: 0}, payload)),
 		filesTable(run, files, +q.files || 20, to), why(placement, kindsOf(nodes)),
-		facts('facts', {Image: run.image, Command: run.command?.[0] && h('code', run.command.map(quoted).join(' ')),
+		facts('facts', {Revision: a.revision, Image: a.image,
+			Command: a.command?.[0] && h('code', a.command.map(quoted).join(' ')),
 			Payload: run.payload_bytes && file(bytes(run.payload_bytes), 'payload', 'in'),
-			Output: run.output_bytes && file(bytes(run.output_bytes), `output?attempt=${run.attempt}`, 'out'),
-			Files: run.files_count && file(`${bytes(run.files_bytes)} as tar`, `files.tar?attempt=${run.attempt}`, 'tar'),
-			'Accepted by': run.entry_node, Waited: span(run.queue_seconds), 'Started in': span(run.start_seconds),
-			'Time limit': run.limits.timeout_seconds && span(run.limits.timeout_seconds), Network: run.limits.network,
-			Worker: run.worker && link(`workers/${run.worker.id}`, `its run ${run.worker.run}`),
-			Batch: run.batch && link(`runs/${run.batch.id}`, `line ${run.batch.index}`), Devices: run.devices?.join(' '),
-			Caches: run.caches, Labels: Object.keys(run.labels)[0] && linkLabels(run)})];
+			Output: a.output_bytes && file(bytes(a.output_bytes), `output${which}`, 'out'),
+			Files: a.files_count && file(`${bytes(run.files_bytes)} as tar`, `files.tar?attempt=${run.attempt}`, 'tar'),
+			'Accepted by': run.entry_node, Waited: span(a.queue_seconds), 'Started in': span(a.start_seconds),
+			'Time limit': a.limits?.timeout_seconds && span(a.limits.timeout_seconds), Network: a.limits?.network,
+			Worker: a.worker && link(`workers/${a.worker.id}`, `its run ${a.worker.run}`),
+			Batch: run.batch && link(`runs/${run.batch.id}`, `line ${run.batch.index}`), Devices: a.devices?.join(' '),
+			Caches: a.caches, Labels: Object.keys(run.labels)[0] && linkLabels(run)})];
 	};
 }

@@ -25,11 +25,12 @@ function readOptions() {
 	return query({spec: spec !== '{}' && spec});
 }
 
-// `filled` has what the fields begin with, a `remark`, and `submit`, which sends the payload to a path.
+// `filled` has what the fields begin with, a `remark`, and `submit`, which sends a typed payload to a path.
 export async function runNow(name, filled = {}) {
 	const {text, args, labels, remark, submit = send} = filled;
 	let p;
-	payloadDialog(`Run ${name}`, 'Run', payload => submit(`jobs/${enc(name)}/runs${readOptions()}`, payload).then(openRun),
+	payloadDialog(`Run ${name}`, 'Run', payload =>
+		(payload instanceof File ? sendFile : submit)(`jobs/${enc(name)}/runs${readOptions()}`, payload).then(openRun),
 		() => {
 			const c = p?.candidates?.find(x => x.node === p.node);
 			return [field('args', 'Arguments', 'one on each line, added to the command', args),
@@ -77,6 +78,7 @@ function prepareText(stored) {
 // Gives the header for a payload's file name, in the encoding of RFC 8187.
 const encodeFileName = name => name && {'Content-Disposition':
 	`attachment; filename*=UTF-8''${enc(name).replace(/['()*]/g, c => `%${c.charCodeAt(0).toString(16)}`)}`};
+const sendFile = (path, file) => send(path, file, 'POST', undefined, encodeFileName(file.name));
 
 // Opens "Run now" with the run's payload, and with the arguments and labels that its revision of the job does not have.
 export async function changeAndRun(run, job) {
@@ -85,12 +87,12 @@ export async function changeAndRun(run, job) {
 	const base = revisions.find(r => r.revision === run.revision) ?? job;
 	const {text, isMixed, restore} = prepareText(await readPayloadText(run) ?? ''), args = findArguments(run, base);
 	const labels = Object.entries(run.labels).filter(([k, v]) => base.labels?.[k] !== v && !k.startsWith('iron.'));
-	const remark = [run.payload_bytes && !text
+	const remark = [run.cause?.root && 'The new run is outside this pipeline, and does not continue it: Retry does.',
+	run.payload_bytes && !text
 		&& `The run's payload of ${bytes(run.payload_bytes)} is sent again, unless you give another.`,
 	isMixed && 'The payload has mixed line ends. If you edit it, all of them become LF.',
 	!args && 'Its arguments cannot be filled in.', 'Variables and limits that it was given are not copied.'];
 	async function submit(path, payload) {
-		if (payload instanceof File) return send(path, payload, 'POST', undefined, encodeFileName(payload.name));
 		return send(path, run.payload_bytes && payload === text ? await fetchPayload(run) : restore(payload), 'POST',
 			run.cause?.content_type, encodeFileName(run.cause?.file_name));
 	}

@@ -2,7 +2,7 @@
 import {by, capital, count, groups, h, list, mark, note, quiet, section, span, table} from './kit.js';
 
 const BASES = {explore: 'The cluster tries it there, to learn.',
-	local: 'It was submitted to that node, and no other node was expected to be clearly faster.',
+	local: 'It was submitted to that node, which keeps the run.',
 	require: 'It has what the job requires.', prefer: 'It has what the job prefers.',
 	learned: 'It is the best choice by what was learned.', wait: 'The job\'s run time has not been measured yet.',
 	forgotten: 'That is too long ago.'};
@@ -13,6 +13,15 @@ export const runTime = c => c.expected?.run_seconds
 	?? (c.learned?.runs > 0 ? c.learned.seconds * (c.crowding ?? 1) : 0);
 const total = c => c.expected?.end_seconds
 	?? c.wait_seconds + c.cold_seconds + (c.data_seconds ?? 0) + (c.worker?.wait_seconds ?? 0) + runTime(c);
+
+// Says, as `agent explain` does, why a rival with an earlier end was not chosen.
+function findObjection({basis}, chosen, rival) {
+	const cost = c => total(c) + (c.expected?.delay_to_others_seconds ?? 0), loss = cost(chosen) - cost(rival);
+	if (loss <= 0) return ', but the run would delay the others there by more';
+	if (basis === 'explore' || chosen.trial) return ', but this run is a trial';
+	if (chosen.cold_seconds - rival.cold_seconds >= loss) return ', but fetching the image also serves later runs';
+	return basis === 'local' ? ', but that gain is too small or uncertain to move the run' : '';
+}
 
 export const reason = p => p.waits_for ? `${p.waits_for} is busy, and the run waits for it.`
 	: p.node ? BASES[p.basis] ?? `The policy is ${p.policy}.`
@@ -28,7 +37,8 @@ export default function (p, kinds) {
 		return c.fails_there || c.failed_last ? 'the job has just failed there'
 			: c.preferences_held < chosen?.preferences_held ? 'lacks what the job prefers'
 			: c.expected?.delay_to_others_seconds > least ? 'would delay the runs there'
-			: !chosen || !runTime(c) ? '' : total(c) < total(chosen) ? `would be ${span(total(chosen) - total(c))} sooner`
+			: !chosen || !runTime(c) ? ''
+			: total(c) < total(chosen) ? `would be ${span(total(chosen) - total(c))} sooner${findObjection(p, chosen, c)}`
 			: runTime(c) > runTime(chosen) * 1.15 ? list(['slower', lacks && `no ${lacks}`])
 			: c.wait_seconds > least ? `all slots busy for ${span(c.wait_seconds)}`
 			: c.cold_seconds > least ? `needs ${span(c.cold_seconds)} to fetch the image`

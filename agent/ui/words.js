@@ -50,6 +50,10 @@ export function clock(time, length = 5) {
 	return Math.abs(days) <= 6 ? `${day} ${text.slice(0, 5)}` : t.toLocaleDateString('sv');
 }
 
+const WAITS = {delay: 'the end of a delay', pause: 'the end of a pause', coordinator: 'the coordinator of its limits',
+	lease: 'a lease to expire', overlap: 'an earlier run', room: 'room on a node', node: 'a node', quota: 'its quota'};
+const describeWait = why => why ? `is waiting for ${WAITS[why] ?? `its limit ${why}`}` : 'is waiting';
+
 // Completes "NAME …".
 export function fate(run) {
 	const all = run.batch?.counts, bad = among(all, FAILED);
@@ -58,6 +62,8 @@ export function fate(run) {
 			number(bad || all.succeeded)} of ${count(run.batch.count, 'run')}`;
 	}
 	if (run.debug && run.state === 'succeeded') return 'was a debug run';
+	if (run.reason === 'image' && run.exit_code === 127) return 'did not find its command';
+	if (run.reason === 'image' && run.exit_code === 126) return 'could not execute its command';
 	return failed(run) ? {
 		oom: 'ran out of memory', timeout: 'timed out', image: 'did not get its image',
 		exit: `ended with exit code ${run.exit_code}`, signal: `was ended by signal ${run.signal}`,
@@ -65,7 +71,7 @@ export function fate(run) {
 		output: 'wrote too much output', secret: 'lacks a secret', sandbox: 'could not start',
 		missed: 'was missed', input: 'did not get its input',
 	}[run.reason] ?? 'failed' : {succeeded: 'succeeded', cancelled: 'was cancelled',
-		running: 'is running', queued: list(['is waiting', run.waits_for])}[run.state] ?? 'is starting';
+		running: 'is running', queued: describeWait(run.waits_for)}[run.state] ?? 'is starting';
 }
 export const outcome = run => fate(run).replace(/^(is|was|ran|ended with) /, '');
 

@@ -27,7 +27,7 @@ from fleet_lab import Failure, Meter, map_in_threads, wait_until
 FAILED = "failed,timed_out,lost"
 PAGES = {
     "Runs": ["runs?since=24h&limit=100", "runs?since=24h&limit=1&counts=true&summary=true",
-             f"runs?since=24h&state={FAILED}&limit=200&summary=true", "status"],
+             "status"],
     "Jobs": ["jobs?limit=1000", "status", "profiles?classes=true", "triggers",
              f"runs?state={FAILED}&since=7d&limit=200&summary=true",
              "run-summaries?jobs={jobs}&limit=40"],

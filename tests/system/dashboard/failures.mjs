@@ -84,7 +84,7 @@ export async function failures_before_a_success({ api, ask, audit, heading, open
   await sees("timeout of db");
   await audit("earlier failures");
   await open("/jobs/flaky", /^flaky$/);
-  await sees("3 of its last 4 runs failed.");
+  await sees("3 runs failed in the last 24 hours.");
   await sees("timeout of db");
   await sees("Last success");
   assert.doesNotMatch(await readMain(page), /All is well|Still learning/);
@@ -290,6 +290,7 @@ export async function an_acknowledged_failure({ api, ask, audit, heading, open, 
   await press(page, "Acknowledge");
   await heading("Nothing needs a look now");
   await sees("(acknowledged)");
+  await page.locator("h1:focus").waitFor();
   assert.equal(await page.locator("main .icon.failed").count(), 0);
   assert.equal(await page.getByRole("button", { name: "Acknowledge" }).count(), 0);
   await audit("an acknowledged failure");

@@ -232,6 +232,7 @@ export async function by_keyboard({ api, ask, heading, page, sees, signIn, until
   const row = page.locator("tr", { hasText: "beta" }).first();
   for (const [label, state] of [["Drain", "draining"], ["Resume", "alive"]]) {
     await reach(page, button(label, row));
+    if (label === "Drain") await reach(page, button(label, page.locator("dialog")));
     await until(`beta is ${state}`, async () => (await api("GET", "nodes/beta")).state === state);
   }
 }
@@ -415,7 +416,7 @@ export async function pools({ audit, open, page }) {
   await open("/nodes", "nodes are up");
   const rows = page.locator("#pools tr");
   await rows.filter({ hasText: /gpu\s*never seen\s*0\s*1\s*0\s*3\s*1 run waits, of job 'train'/ }).waitFor();
-  await rows.filter({ hasText: /spot.*512 MiB, 0.04 an hour\s*1\s*0\s*0\s*none\s*No work/ }).waitFor();
+  await rows.filter({ hasText: /spot.*512 MiB, 0.04 an hour\s*1\s*0\s*0\s*0\s*No work/ }).waitFor();
   await page.locator("tr", { hasText: "spot-1 runner" }).waitFor();
   await audit("the pools");
 }
