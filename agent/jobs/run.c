@@ -80,6 +80,13 @@ bool run_is_of_batch(const struct run *r)
     return r->batch_index != 0;
 }
 
+struct run_policy run_make_batch_policy(const struct run_policy *of_runs, uint32_t concurrency)
+{
+    return (struct run_policy){ .retries_asked_max = of_runs->retries_asked_max,
+                                .concurrency = concurrency,
+                                .priority = of_runs->priority };
+}
+
 struct ulid run_batch(const struct run *r)
 {
     return ulid_plus(r->id, -(int64_t)r->batch_index);

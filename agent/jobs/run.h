@@ -668,6 +668,9 @@ bool run_time_us(const struct run *r, uint64_t *ret);  /* started to ended */
 
 bool run_is_batch(const struct run *r);
 bool run_is_of_batch(const struct run *r);
+/* Returns the policy of a batch whose runs have the policy `of_runs`. The queue never retries a
+ * batch; retries_asked_max only tells job_starts_once() about its runs. */
+struct run_policy run_make_batch_policy(const struct run_policy *of_runs, uint32_t concurrency);
 /* Returns the id of the run's batch, or the run's own id if it belongs to no batch. */
 struct ulid run_batch(const struct run *r);
 /* Returns the batch's counter of runs in state s. A batch keeps these counters in usage.counts,

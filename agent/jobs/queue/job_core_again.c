@@ -111,7 +111,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
 {
     uint32_t most = r->policy.retries_max;
 
-    if (r->attempt >= RUN_ATTEMPT_MAX) {
+    if (r->attempt >= RUN_ATTEMPT_MAX || run_is_batch(r)) {
         return JOB_AGAIN_NO;
     }
     if (is_sigill_retry_free(e, r, res) || is_image_retry_free(r, res) ||

@@ -453,8 +453,7 @@ static void convert_to_batch(struct run *run, const struct runs_submit_args *s)
 {
     run->batch_len = s->batch_len;
     run->is_empty_batch = s->batch_len == 0;
-    run->policy = (struct run_policy){ .concurrency = s->batch_concurrency,
-                                       .priority = run->policy.priority };
+    run->policy = run_make_batch_policy(&run->policy, s->batch_concurrency);
     run->limits.timeout_ms = 0;
 }
 

@@ -39,8 +39,7 @@ static void enqueue_retry(struct request *r, const struct run *run, const struct
 /* Copies those fields of a record that come from the run's document and its image. */
 static void copy_document_fields(struct run *to, const struct run *from)
 {
-    const struct run_policy of_batch = { .concurrency = to->policy.concurrency,
-                                         .priority = from->policy.priority };
+    const struct run_policy of_batch = run_make_batch_policy(&from->policy, to->policy.concurrency);
 
     to->revision = from->revision;
     to->variant = from->variant;

@@ -287,3 +287,35 @@ SCENARIO(a_new_node_goes_on_with_the_second_half_once_that_is_activated)
     SCRIPT_AWAIT(script_seen.starts == 1);
     virtual_cluster_stop();
 }
+
+static int print_two_lines(const struct virtual_execution *x, struct str payload,
+                           struct buf *output)
+{
+    return buf_adds(output, "a\nb\n");
+}
+
+/* A batch has no retries of its own, so the policy of its job has to decide. */
+SCENARIO(the_second_half_fires_a_batch_if_it_may_start_the_runs_of_that_job)
+{
+    static const char *const documents[] = { "", ONCE, LIMITED };
+
+    for (size_t i = 0; i < ARRAY_LEN(documents); i++) {
+        char document[256];
+        (void)snprintf(document, sizeof document,
+                       "%s,\"triggers\":{\"after\":[{\"job\":\"job\",\"each\":\"line\"}]}",
+                       documents[i]);
+        begin_cluster(2, "");
+        script_apply_named(0, "lines", document);
+        virtual_jobs.run_min_us = virtual_jobs.run_max_us = 100000;
+        virtual_program = print_two_lines;
+        script_power_off(0);
+        SCRIPT_AWAIT(is_second(1));
+        const struct ulid id = script_accept(1, "").id;
+        script_pass(30);
+        const struct run root = script_record(1, id);
+        assert_int_equal(run_has_open_outbox(&root), i != 0);
+        assert_int_equal(script_seen.starts, i == 0 ? 3 : 1);
+        virtual_program = NULL;
+        virtual_cluster_stop();
+    }
+}
