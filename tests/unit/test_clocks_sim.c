@@ -1,4 +1,4 @@
-/* Schedules on nodes whose clocks differ by less than a minute (tests/lib/virtual_script.h). */
+/* Triggers on nodes whose clocks differ by less than a minute (tests/lib/virtual_script.h). */
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
@@ -45,6 +45,40 @@ SCENARIO(no_time_is_missed_when_a_death_moves_the_median_clock_forward)
         }
         assert_in_range(script_seen.starts, (WATCHED_S + BEHIND_S) / PERIOD_S - 2,
                         (WATCHED_S + BEHIND_S) / PERIOD_S + 2);
+        virtual_cluster_stop();
+    }
+}
+
+#define SCHEDULE(more) ",\"triggers\":{\"schedules\":[{\"cron\":\"*/2 * * * * *\"" more "}]}"
+
+enum { STEP_US = 50 * 1000000 };
+
+/* Programs end at once. */
+static void begin_cluster(uint32_t nodes)
+{
+    script_begin(&(struct script_cluster){ test_seed("clocks"), nodes, 2, 1 });
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 100000;
+}
+
+static void move_all_clocks(int64_t by_us)
+{
+    for (size_t host = 0; host < SCRIPT_HOSTS; host++) {
+        virtual_hosts[host].wall_off_us += by_us;
+    }
+}
+
+/* While the time is ahead, the other nodes still leave the schedule to the victim that owns it. */
+SCENARIO(a_due_time_fires_after_a_failover_during_which_the_time_stepped_back)
+{
+    for (size_t victim = 0; victim < HOSTS; victim++) {
+        begin_cluster(HOSTS);
+        script_apply(0, SCHEDULE(""));
+        script_power_off(victim);
+        move_all_clocks(STEP_US);
+        script_pass(3);
+        move_all_clocks(-STEP_US);
+        script_pass(SECONDS);
+        assert_true(script_seen.starts >= SECONDS / PERIOD_S);
         virtual_cluster_stop();
     }
 }

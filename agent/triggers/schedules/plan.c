@@ -189,10 +189,11 @@ void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t wait
 {
     p->now_us = now_us;
     p->waited_ms = waited_ms < TRIGGER_PLAN_WAITED_MAX_MS ? waited_ms : TRIGGER_PLAN_WAITED_MAX_MS;
-    if (!is_too_far_in_future(p, p->latest_us)) {
+    if (p->latest_us <= add_ms_saturating(now_us, TRIGGER_PLAN_RECHECK_MS)) {
         p->latest_us = pick_later_time(p->latest_us, now_us);
         return;
     }
+    /* The time has stepped back, so the next check of a due schedule may now be far away. */
     p->latest_us = now_us;
     LIST_EACH (l, &p->all) {
         struct plan_job *j = LIST_ITEM(l, struct plan_job, link);
