@@ -26,6 +26,14 @@ struct trigger *trigger_find_by_id(const struct trigger_set *s, size_t kind, str
     return NULL;
 }
 
+bool trigger_is_run_of_predecessor(struct trigger_origin run, struct trigger_origin schedule)
+{
+    if (run.incarnation == 0 || schedule.incarnation == 0) {
+        return false;
+    }
+    return run.incarnation != schedule.incarnation || run.revision < schedule.revision;
+}
+
 /* ---- reading ---- */
 
 static void append_trigger_ids(const struct trigger_set *set, size_t kind,
@@ -91,7 +99,7 @@ static void read_sensor_sessions(struct trigger_sensor_def *s, const struct json
 }
 
 void trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
-                      int64_t created_us, int64_t applied_us)
+                      int64_t created_us, int64_t applied_us, struct trigger_origin origin)
 {
     AUTO_BUF struct buf texts = BUF_INIT(TEXT_MAX);
 
@@ -111,8 +119,12 @@ void trigger_ids_read(struct trigger_set *set, struct str job, const struct json
         }
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
-        read_schedule_timestamps(&set->schedules[i], job, json_at(json_get(ids, "schedules"), i),
-                                 applied_us);
+        const struct json *stored = json_at(json_get(ids, "schedules"), i);
+        read_schedule_timestamps(&set->schedules[i], job, stored, applied_us);
+        set->schedules[i].origin = origin;
+        if (stored != NULL) {
+            set->schedules[i].origin.revision = (uint32_t)json_count(stored, "revision");
+        }
     }
     for (size_t i = 0; i < set->sensors_len; i++) {
         read_sensor_sessions(&set->sensors[i], json_at(json_get(ids, "sensors"), i));
@@ -380,6 +392,10 @@ static void write_trigger_ids_of_kind(const struct trigger_revision *old,
             json_kv_cstr(w, "id", c->match->id);
         }
         json_kv_int(w, "created_us", c->match != NULL ? c->match->created_us : now->applied_us);
+        if (kind == TRIGGER_SCHEDULES) {
+            const struct trigger *first = c->match != NULL ? c->match : c->trigger;
+            json_kv_u64(w, "revision", ((const struct trigger_schedule *)first)->origin.revision);
+        }
         if (c->match != NULL && kind == TRIGGER_SCHEDULES) {
             write_schedule_timestamps(old, (const struct trigger_schedule *)c->match,
                                       &now->set->schedules[i], w);

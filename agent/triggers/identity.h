@@ -14,10 +14,12 @@
 
 #include "agent/triggers/triggers.h"
 
-/* Gives the set's triggers their ids and times. ids is "trigger_ids", or NULL; the two times are
- * the job's. */
+/* Gives the set's triggers their ids and times. ids is "trigger_ids", or NULL; the other
+ * arguments are the job's. */
 void trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
-                      int64_t created_us, int64_t applied_us);
+                      int64_t created_us, int64_t applied_us, struct trigger_origin origin);
+/* Is a run that has a schedule's id from an earlier schedule with that id, which is deleted? */
+bool trigger_is_run_of_predecessor(struct trigger_origin run, struct trigger_origin schedule);
 
 struct node;
 struct trigger_revision {

@@ -121,8 +121,9 @@ const struct trigger_tally *trigger_plan_finish_firing(struct trigger_plan *p,
 /* Returns the schedule's tally, with the times of a pause that no firing has followed yet. */
 struct trigger_tally trigger_plan_get_firing_counts(struct trigger_plan *p, struct str job,
                                                     struct str id);
-/* Returns when a schedule was created, or 0 if that is unknown. */
-int64_t trigger_plan_get_creation_us(const struct trigger_plan *p, struct str job, struct str id);
+/* Returns NULL if the plan lacks the schedule. */
+const struct trigger_schedule *trigger_plan_find_schedule(const struct trigger_plan *p,
+                                                          struct str job, struct str id);
 /* Returns the next planned time of a schedule, or 0 if there is none. */
 int64_t trigger_plan_get_next_firing_us(const struct trigger_plan *p, struct str job,
                                         struct str id);

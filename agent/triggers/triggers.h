@@ -53,6 +53,12 @@ enum trigger_overlap {
 };
 enum trigger_catch_up { TRIGGER_CATCH_UP_NONE, TRIGGER_CATCH_UP_ONE, TRIGGER_CATCH_UP_ALL };
 
+/* The job and the revision that a schedule or a run was created in. 0: unknown, as by 0.6.0. */
+struct trigger_origin {
+    uint32_t incarnation; /* job_get_incarnation() */
+    uint32_t revision;
+};
+
 /* A trigger that fires at given times. A node may hold a hundred thousand, so their strings are
  * stored in the trigger_set, where equal ones are shared. */
 struct trigger_schedule {
@@ -71,6 +77,7 @@ struct trigger_schedule {
     int64_t since_us;       /* only later times are due */
     uint64_t earlier_times; /* that were due up to since_us, by earlier revisions */
     uint64_t times;         /* run_times: the total number of firings; 0: no limit */
+    struct trigger_origin origin;
 };
 
 struct trigger_hook {

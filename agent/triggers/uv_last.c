@@ -94,7 +94,7 @@ static struct str format_skip_count_key(char dst[KEY_CAP], const char *key, uint
     return str_of(dst);
 }
 
-/* The row "COUNT CREATED_US MARK…". By the time, a trigger ignores the row of a deleted trigger
+/* The row "COUNT CREATED_US MARK…". By CREATED_US, a trigger ignores the row of a deleted trigger
  * with its id. The marks are hashes of the last skipped firings' keys, the newest first. */
 struct skips {
     uint64_t count;
@@ -125,7 +125,7 @@ static struct skips read_skip_count(const struct node *n, const char *key, int64
 
     if (table_get(table_core(n->table), TABLE_FIRED, STR(""),
                   format_skip_count_key(name, key, node), &row) &&
-        parse_skip_row(&row.value, &count, &row_us) && row_us >= created_us) {
+        parse_skip_row(&row.value, &count, &row_us) && row_us == created_us) {
         s.count = count;
         run_set_text(s.marks, sizeof s.marks, row.value);
     }

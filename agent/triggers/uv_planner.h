@@ -19,7 +19,9 @@ struct triggers_due {
     struct trigger_firing times;
     char job[RUN_JOB_CAP]; /* the job to start */
     char name[TRIGGER_NAME_MAX + 1];
-    unsigned wrong_keys; /* keys of this time that a clock which was ahead has used up */
+    struct trigger_origin origin; /* of the schedule */
+    /* keys of this time that a deleted schedule, or a clock which was ahead, has used up */
+    unsigned wrong_keys;
 };
 
 struct triggers_planner_ops {

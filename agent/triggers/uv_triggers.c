@@ -63,7 +63,8 @@ static int load_trigger_set(const struct job *job, struct trigger_set **ret,
     (void)parse_trigger_options(job, *ret, problems);
     (void)json_parse(text, strlen(text), NULL, &ids, NULL);
     trigger_ids_read(*ret, str_of(job->name), ids != NULL ? json_root(ids) : NULL, job->created_us,
-                     job->updated_us);
+                     job->updated_us,
+                     (struct trigger_origin){ job_get_incarnation(job), job->revision });
     return 0;
 }
 

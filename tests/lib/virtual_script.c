@@ -8,6 +8,7 @@
 #include "agent/cluster/uv_fitness_internal.h"
 #include "agent/runs/replicas/uv_ownership.h"
 #include "common/insist.h"
+#include "tests/lib/virtual_broker.h"
 #include "tests/lib/virtual_play.h"
 
 enum { SECOND_US = 1000000, STEP_US = 50000, HOUR_S = 3600, RULES_MAX = 32 };
@@ -96,6 +97,9 @@ void script_begin_in_zones(const struct script_cluster *opt, uint32_t zones)
     cluster.settings.store.replicas = opt->replicas;
     cluster.settings.store.replicas_min = opt->replicas_min != 0 ? opt->replicas_min : 1;
     cluster.settings.cluster.repair_after_ms = hour_us / 1000;
+    (void)str_copy(cluster.settings.mqtt.url, sizeof cluster.settings.mqtt.url,
+                   STR(VIRTUAL_BROKER));
+    virtual_broker_reset();
     script_seen = (struct script_seen){ 0 };
     rules_len = 0;
     virtual_network = (struct virtual_network){ .delay_max_us = 1000, .fate = find_fate };
@@ -260,6 +264,16 @@ void script_apply_named(size_t host, const char *name, const char *more)
                    more);
     node_job_put(virtual_hosts[host].node, CALLER_NODE, str_of(name), str_of(text), 0, on_applied,
                  &answer);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(answer.came);
+}
+
+void script_delete_job(size_t host)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    struct script_answer answer = { .came = false };
+
+    node_job_delete(virtual_hosts[host].node, STR("job"), 0, on_applied, &answer);
     (void)virtual_be(was);
     SCRIPT_AWAIT(answer.came);
 }

@@ -25,7 +25,7 @@ static struct parsed parse_list(const char *list, const char *items, const struc
     assert_int_equal(json_parse(text, strlen(text), NULL, &p.doc, NULL), 0);
     assert_int_equal(
         trigger_parse_set(triggers_kinds, json_root(p.doc), STR("job"), &p.set, &problems), 0);
-    trigger_ids_read(p.set, STR("job"), ids, OLD_US, applied_us);
+    trigger_ids_read(p.set, STR("job"), ids, OLD_US, applied_us, (struct trigger_origin){ 0 });
     return p;
 }
 

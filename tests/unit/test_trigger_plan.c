@@ -54,7 +54,7 @@ static struct trigger_set *apply(const char *schedules, int64_t anchor)
 
     (void)snprintf(text, sizeof text, "{\"schedules\":[%s]}", schedules);
     struct trigger_set *set = set_of(text);
-    trigger_ids_read(set, STR("report"), NULL, 0, anchor);
+    trigger_ids_read(set, STR("report"), NULL, 0, anchor, (struct trigger_origin){ 0 });
     return set;
 }
 

@@ -171,6 +171,7 @@ static void on_run_submitted(void *arg, const struct answer_error *error, const 
     struct runs_firing *f = arg;
 
     f->is_submitted = false;
+    f->is_replayed = replayed;
     if (error == NULL || error->code == ANSWER_UNKNOWN_JOB) {
         f->source->finish(f, run);
         return;

@@ -39,6 +39,7 @@ struct runs_firing {
     struct scope *try_scope; /* ends with the current try; NULL between tries */
     enum run_reason failure; /* why the job cannot start; RUN_REASON_NONE: it may */
     char why[RUN_DETAIL_CAP];
+    bool is_replayed; /* in finish(): the idempotency key had its run already */
     /* private */
     const struct runs_firing_source *source;
     struct list link;

@@ -498,7 +498,7 @@ static void init_planned_schedule(const struct trigger_plan *p, struct plan_job 
     const struct entry *old = find_planned_schedule(p, str_of(j->name), str_of(s->common.id));
     struct entry *e = &j->entries[i];
 
-    if (old != NULL && old->s->common.created_us < s->common.created_us) {
+    if (old != NULL && old->s->common.created_us != s->common.created_us) {
         old = NULL;
     }
     if (old != NULL) {
@@ -589,11 +589,12 @@ int64_t trigger_plan_get_deadline_us(const struct trigger_plan *p)
     return n == NULL ? INT64_MAX : heap_key_to_time(n->key);
 }
 
-int64_t trigger_plan_get_creation_us(const struct trigger_plan *p, struct str job, struct str id)
+const struct trigger_schedule *trigger_plan_find_schedule(const struct trigger_plan *p,
+                                                          struct str job, struct str id)
 {
     const struct entry *e = find_planned_schedule(p, job, id);
 
-    return e != NULL ? e->s->common.created_us : 0;
+    return e != NULL ? e->s : NULL;
 }
 
 int64_t trigger_plan_get_next_firing_us(const struct trigger_plan *p, struct str job, struct str id)

@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "agent/cluster/uv_fitness.h"
+#include "agent/triggers/identity.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/num.h"
 #include "common/sys/sys.h"
@@ -59,6 +60,21 @@ void triggers_planner_wake(struct triggers_planner *p)
 
 /* ---- rows. Their "missed" includes "overlapped", as the metric counts it. ---- */
 
+/* A node that has missed a deletion can bring back the row of the deleted schedule. The times tell
+ * only if 0.6.0 has written the row, or the job's revisions have begun again. */
+static bool is_row_of_predecessor(const struct json *row, const struct trigger_schedule *s)
+{
+    const uint64_t revision = json_count(row, "revision");
+    int64_t existed_us = 0;
+
+    if (revision != 0 && revision < s->origin.revision) {
+        return true;
+    }
+    (void)json_int(json_get(row, "planned_us"), &existed_us);
+    (void)json_int(json_get(row, "created_us"), &existed_us);
+    return existed_us != 0 && existed_us < s->common.created_us;
+}
+
 struct triggers_tally_row triggers_read_firing_counts(const struct triggers_planner *p,
                                                       struct str job, struct str id)
 {
@@ -74,13 +90,11 @@ struct triggers_tally_row triggers_read_firing_counts(const struct triggers_plan
     }
     const struct json *v = json_root(doc);
     const uint64_t unfired = json_count(v, "missed");
-    (void)json_int(json_get(v, "planned_us"), &r.tally.last_us);
-    /* A node that has missed a deletion can bring back the row of the deleted schedule. */
-    int64_t existed_us = r.tally.last_us;
-    (void)json_int(json_get(v, "created_us"), &existed_us);
-    if (existed_us != 0 && existed_us < trigger_plan_get_creation_us(p->plan, job, id)) {
-        return (struct triggers_tally_row){ .fired_us = 0 };
+    const struct trigger_schedule *s = trigger_plan_find_schedule(p->plan, job, id);
+    if (s != NULL && is_row_of_predecessor(v, s)) {
+        return r;
     }
+    (void)json_int(json_get(v, "planned_us"), &r.tally.last_us);
     (void)json_int(json_get(v, "fired_us"), &r.fired_us);
     r.written_us = row.written_ms * 1000;
     r.tally.fired = json_count(v, "count");
@@ -107,10 +121,11 @@ int triggers_write_firing_counts(struct triggers_planner *p, struct str job, str
 
     json_w_begin(&w, &text);
     json_kv_int(&w, "planned_us", tally->last_us);
-    const int64_t created_us = trigger_plan_get_creation_us(p->plan, job, id);
-    if (tally->last_us < created_us) { /* as when a clock that was ahead has dated the schedule */
-        json_kv_int(&w, "created_us", created_us);
+    const struct trigger_schedule *s = trigger_plan_find_schedule(p->plan, job, id);
+    if (s != NULL && tally->last_us < s->common.created_us) { /* as by a clock that was ahead */
+        json_kv_int(&w, "created_us", s->common.created_us);
     }
+    write_count_if_nonzero(&w, "revision", s != NULL ? s->origin.revision : 0);
     json_kv_u64(&w, "count", tally->fired);
     json_kv_u64(&w, "missed", tally->missed + tally->overlapped);
     write_count_if_nonzero(&w, "paused", tally->paused);
@@ -177,10 +192,21 @@ void triggers_finish_due_firing(struct triggers_due *due, enum trigger_outcome o
     triggers_planner_wake(p);
 }
 
+enum { KEY_CAP = TRIGGER_FIRING_KEY_CAP + 16 };
+
+/* Returns the time's idempotency key, or a further one if that is used up. */
+static struct str format_unused_key(const struct triggers_due *due, const char *key,
+                                    char dst[KEY_CAP])
+{
+    (void)snprintf(dst, KEY_CAP, "%s:%u", key, due->wrong_keys);
+    return str_of(due->wrong_keys != 0 ? dst : key);
+}
+
 void triggers_submit_due_run(struct triggers_due *due, const char *key, struct str options,
                              struct str payload)
 {
     const struct trigger_firing *f = &due->times;
+    char other_key[KEY_CAP];
     struct runs_submit_args s = {
         .document = options,
         .payload = payload,
@@ -188,16 +214,11 @@ void triggers_submit_due_run(struct triggers_due *due, const char *key, struct s
                    .trigger_id = str_of(f->id),
                    .missed = { f->first_us, f->last_us, f->missed } },
         .scheduled_us = f->last_us,
-        .idempotency_key = str_of(key),
+        .idempotency_key = format_unused_key(due, key, other_key),
         .checks_secrets = true,
     };
-    char other_key[TRIGGER_FIRING_KEY_CAP + 16];
 
-    triggers_hash_request(s.idempotency_key, s.request_hash);
-    if (due->wrong_keys != 0) {
-        (void)snprintf(other_key, sizeof other_key, "%s:%u", key, due->wrong_keys);
-        s.idempotency_key = str_of(other_key);
-    }
+    triggers_hash_request(str_of(key), s.request_hash);
     runs_firing_submit(&due->firing, &s);
 }
 
@@ -250,6 +271,7 @@ static void prepare_firing(struct runs_firing *firing)
         triggers_finish_due_firing(due, TRIGGER_ABANDONED);
         return;
     }
+    due->origin = s->origin;
     (void)str_copy(due->name, sizeof due->name, str_of(s->common.name));
     (void)str_copy(due->job, sizeof due->job,
                    str_of(p->ops->find_job != NULL ? p->ops->find_job(p->arg, f->job) : f->job));
@@ -268,10 +290,11 @@ static void prepare_firing(struct runs_firing *firing)
         runs_firing_postpone(firing, "");
     } else {
         char key[TRIGGER_FIRING_KEY_CAP];
-        runs_find_by_idempotency_key(
-            p->node, firing->try_scope,
-            str_of(trigger_format_firing_key(str_of(f->job), str_of(f->id), f->first_us, key)),
-            on_idempotency_key_checked, due);
+        char other_key[KEY_CAP];
+        (void)trigger_format_firing_key(str_of(f->job), str_of(f->id), f->first_us, key);
+        runs_find_by_idempotency_key(p->node, firing->try_scope,
+                                     format_unused_key(due, key, other_key),
+                                     on_idempotency_key_checked, due);
     }
 }
 
@@ -286,11 +309,13 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
         return;
     }
     const struct run_missed missed = run_read_missed(run);
-    if (missed.last_us >
+    const struct trigger_origin origin = { run->incarnation, run->revision };
+    if ((firing->is_replayed && trigger_is_run_of_predecessor(origin, due->origin)) ||
+        missed.last_us >
             fitness_get_schedule_time_us(firing->node) + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000) ||
         (missed.count != 0 &&
          run->created_us > sys_wall_us() + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000))) {
-        due->wrong_keys++; /* a clock that was ahead stored this missed run: use a new key */
+        due->wrong_keys++;
         runs_firing_postpone(firing, "");
         return;
     }

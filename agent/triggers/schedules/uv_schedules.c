@@ -25,7 +25,8 @@ struct active {
     struct list link;
     struct ulid id; /* the map's key */
     char job[RUN_JOB_CAP];
-    char schedule[TRIGGER_NAME_MAX + 1]; /* its id; "": not identified yet */
+    char schedule[TRIGGER_NAME_MAX + 1]; /* its id; "": a user has fired it, and it has not begun */
+    struct trigger_origin origin;
     bool has_pipeline; /* the run's pipeline is running; the run itself may have ended */
     enum { TURN_NONE, TURN_REQUESTED, TURN_HELD } turn; /* with `overlap_of: pipeline` */
     bool is_replaced; /* a later firing has asked to cancel the run or its pipeline */
@@ -107,6 +108,17 @@ bool triggers_is_firing_of_schedule(const struct run *run, struct str id)
     return memcmp(hash, run->request_hash, sizeof hash) == 0;
 }
 
+/* Returns the schedule of a run that has this schedule id, or NULL if that schedule is deleted. */
+static const struct trigger_schedule *find_present_schedule(const struct trigger_set *set,
+                                                            const char *id,
+                                                            struct trigger_origin run)
+{
+    const struct trigger_schedule *s =
+        (const struct trigger_schedule *)trigger_find_by_id(set, TRIGGER_SCHEDULES, str_of(id));
+
+    return s != NULL && !trigger_is_run_of_predecessor(run, s->origin) ? s : NULL;
+}
+
 void triggers_count_adopted_firing(struct node *n, const struct run *run)
 {
     struct triggers_planner *p = &get_schedules_state(n)->planner;
@@ -116,24 +128,10 @@ void triggers_count_adopted_firing(struct node *n, const struct run *run)
         return;
     }
     (void)run_read_trigger_id(run, id);
-    if (fitness_is_active(n) && triggers_is_firing_of_schedule(run, str_of(id))) {
+    const struct trigger_origin origin = { run->incarnation, run->revision };
+    if (fitness_is_active(n) && triggers_is_firing_of_schedule(run, str_of(id)) &&
+        find_present_schedule(triggers_find(n, str_of(run->job)), id, origin) != NULL) {
         triggers_count_firing(p, str_of(run->job), str_of(id), run->scheduled_us);
-    }
-}
-
-/* Sets a->schedule to the schedule that fired the run. */
-static void find_schedule_of_run(struct node *n, struct active *a, const struct trigger_set *set)
-{
-    struct run run;
-
-    if (a->schedule[0] != '\0' || !job_core_run(runs_get_queue(n), a->id, &run)) {
-        return;
-    }
-    for (size_t i = 0; i < set->schedules_len; i++) {
-        const struct str name = str_of(set->schedules[i].common.id);
-        if (triggers_is_firing_of_schedule(&run, name)) {
-            (void)str_copy(a->schedule, sizeof a->schedule, name);
-        }
     }
 }
 
@@ -141,20 +139,14 @@ static void find_schedule_of_run(struct node *n, struct active *a, const struct 
 static const struct trigger_schedule *find_schedule_with_overlap_rule(const struct trigger_set *set,
                                                                       const struct active *a)
 {
-    for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
-        if (strcmp(set->schedules[i].common.id, a->schedule) == 0) {
-            return set->schedules[i].overlap != TRIGGER_OVERLAP_ALLOW ? &set->schedules[i] : NULL;
-        }
-    }
-    return NULL;
+    const struct trigger_schedule *s = find_present_schedule(set, a->schedule, a->origin);
+
+    return s != NULL && s->overlap != TRIGGER_OVERLAP_ALLOW ? s : NULL;
 }
 
 /* Reports the run to the job's coordinator, if its schedule restricts `overlap`. */
 static void report_active_run(struct node *n, struct active *a, const struct trigger_set *set)
 {
-    if (set != NULL) {
-        find_schedule_of_run(n, a, set);
-    }
     const struct trigger_schedule *s = find_schedule_with_overlap_rule(set, a);
     if (s != NULL &&
         (!a->has_pipeline || s->overlap_of_pipeline || runs_is_in_local_queue(n, a->id))) {
@@ -167,6 +159,7 @@ static struct active *add_active_run(struct node *n, const struct run *run)
     struct active *a = mem_zalloc(sizeof *a);
 
     a->id = run->id;
+    a->origin = (struct trigger_origin){ run->incarnation, run->revision };
     (void)str_copy(a->job, sizeof a->job, str_of(run->job));
     INSIST(map_add(&get_schedules_state(n)->active, ulid_key(&a->id), a) == 0);
     list_push_back(&get_schedules_state(n)->actives, &a->link);
@@ -179,7 +172,11 @@ void triggers_track_scheduled_run(struct node *n, const struct run *run)
         runs_is_in_local_queue(n, run->id) &&
         map_get(&get_schedules_state(n)->active, ulid_key(&run->id)) == NULL &&
         run_read_refusal(run, NULL) == RUN_REASON_NONE) {
-        report_active_run(n, add_active_run(n, run), triggers_find(n, str_of(run->job)));
+        struct active *a = add_active_run(n, run);
+        if (!triggers_is_firing_of_schedule(run, str_of(run_read_trigger_id(run, a->schedule)))) {
+            a->schedule[0] = '\0';
+        }
+        report_active_run(n, a, triggers_find(n, str_of(run->job)));
     }
 }
 
@@ -363,8 +360,12 @@ static void on_overlap_rule_changed(struct node *n, const char *job, const struc
     }
     LIST_EACH (l, &get_schedules_state(n)->actives) {
         struct active *a = LIST_ITEM(l, struct active, link);
-        if (strcmp(a->job, job) == 0) {
-            report_active_run(n, a, set);
+        if (strcmp(a->job, job) != 0) {
+            continue;
+        }
+        report_active_run(n, a, set);
+        if (find_present_schedule(set, a->schedule, a->origin) == NULL) {
+            runs_overlap_release_permit(n, a->id, &(struct run){ .reason = RUN_REASON_EXIT });
         }
     }
 }

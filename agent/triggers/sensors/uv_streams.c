@@ -92,7 +92,7 @@ struct trigger_stream *trigger_stream_find_or_add(struct trigger_streams *ss, st
 
 void trigger_stream_reset_if_stale(struct trigger_stream *x, const struct trigger *sensor)
 {
-    if (x->created_us < sensor->created_us) {
+    if (x->created_us != sensor->created_us) {
         x->created_us = sensor->created_us;
         x->state = x->reported = (struct trigger_sensor){ 0 };
         x->heard = false;
