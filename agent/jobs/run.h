@@ -547,7 +547,8 @@ struct run_step {
     struct ulid root; /* zero: the run is no step */
     /* the job from which `after` triggers lead to the step: the root's job, or a batch's `then` */
     char origin[RUN_JOB_CAP];
-    uint32_t after; /* the id of the `after` trigger that started the step */
+    uint32_t after;   /* the id of the `after` trigger that started the step */
+    bool is_backfill; /* a user has asked for the planned time of the run that the step follows */
     struct run_inputs inputs;
 };
 

@@ -67,6 +67,9 @@ static void w_cause(struct buf *out, const struct run_cause *c, enum without wit
         json_kv_cstr(&w, "origin", c->step.origin);
         json_kv_u64(&w, "after", c->step.after);
     }
+    if (c->step.is_backfill) {
+        json_kv_bool(&w, "backfill", true);
+    }
     if (c->step.inputs.len != 0 && without < WITHOUT_INPUTS) {
         write_inputs(&w, &c->step.inputs);
     }
@@ -173,6 +176,7 @@ static void read_step(const struct json *cause, struct run_step *step)
 
     run_set_text(step->origin, sizeof step->origin, json_slice(cause, "origin"));
     step->after = (uint32_t)json_count(cause, "after");
+    step->is_backfill = json_flag(cause, "backfill");
     inputs->retries = (uint32_t)json_count(cause, "input_retries");
     for (const struct json *v = json_first(cause, "inputs");
          inputs->len < RUN_INPUTS_MAX && json_str(v, &id); v = v->next) {

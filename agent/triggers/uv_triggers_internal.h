@@ -221,6 +221,10 @@ const struct trigger_zone *triggers_find_zone_or_utc(const char *job, const char
 /* Did the schedule `id` itself fire the run, and not a user by hand? Only then is the run's request
  * hash that of the idempotency key for its planned time. */
 bool triggers_is_firing_of_schedule(const struct run *run, struct str id);
+/* Is the run from `agent retry --new`, which keeps the planned time of the run that it repeats? */
+bool triggers_is_repeat(const struct run *run);
+/* Has a user asked for the run's planned time, by firing or repeating it or a run before it? */
+bool triggers_is_backfill(const struct run *run);
 /* Has the schedule fired, missed or skipped this planned time, as far as this node knows? */
 bool triggers_is_schedule_past(const struct node *n, const char *job,
                                const struct trigger_schedule *s, int64_t planned_us);

@@ -319,6 +319,50 @@ SCENARIO(a_round_awaits_a_run_that_outlasts_its_key)
     }
 }
 
+/* ---- backfills ---- */
+
+static void on_fired(void *arg, const struct answer_error *error, const struct run *run,
+                     bool replayed)
+{
+    assert_null(error);
+}
+
+static void backfill_schedule(const char *trigger, int64_t planned_us)
+{
+    static const struct http1_head head;
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+
+    triggers_fire_manually(virtual_hosts[0].node, CALLER_NODE, str_of(trigger),
+                           str_of(TIME_TEXT(planned_us)), &head, STR(""), on_fired, NULL);
+    (void)virtual_be(was);
+}
+
+/* The round has "converted", which follows "rates" by way of "checked". Returns the planned time of
+ * "rates". */
+static int64_t begin_round_with_step(void)
+{
+    begin_counting_reports(1);
+    script_apply_named(0, "checked", ",\"triggers\":{\"after\":[{\"job\":\"rates\"}]}");
+    script_apply_named(0, "converted", ",\"triggers\":{\"after\":[{\"job\":\"checked\"}]}");
+    const int64_t planned_us = (virtual_wall_us(virtual_now_us()) / 1000000 + 10) * 1000000;
+    apply_monthly_job("rates", 10);
+    apply_monthly_job("orders", 20);
+    apply_report("converted");
+    return planned_us;
+}
+
+SCENARIO(a_step_of_a_backfill_repeats_its_round_however_recent_the_time)
+{
+    const int64_t planned_us = begin_round_with_step();
+
+    pass_seconds(40);
+    assert_int_equal(succeeded_reports, 1);
+    backfill_schedule("rates/schedule/0", planned_us);
+    pass_seconds(20);
+    assert_int_equal(succeeded_reports, 2);
+    virtual_cluster_stop();
+}
+
 static void count_problem(void *arg, const struct problem *p)
 {
     ++*(unsigned *)arg;

@@ -682,6 +682,7 @@ static void pass_ended_run_to_trigger(struct open_entry *x, const struct run *pr
     } else if (role != RUN_ROLE_ENDING) {
         f->step = step;
         f->step.after = after->place;
+        f->step.is_backfill = triggers_is_backfill(prior);
         f->step.inputs.retries = x->entry.user_retries;
     }
 }

@@ -7,7 +7,7 @@
 
 #include <stdio.h>
 
-enum { SECOND_US = 1000000, HOUR_MS = 3600 * 1000 };
+enum { SECOND_US = 1000000 };
 
 struct triggers_round_key triggers_format_round_prefix(const char *job,
                                                        const struct trigger_after *a,
@@ -193,34 +193,18 @@ enum trigger_round_step triggers_settle_round(struct triggers_fan_end *e,
                          : TRIGGER_ROUND_CLOSE;
 }
 
-/* `agent retry --new` keeps the planned time of the run that it repeats. */
-static bool is_repeat(const struct run *run)
-{
-    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
-
-    return run->trigger == RUN_TRIGGER_API && cause.state.n != 0 && str_eqs(cause.job, run->job);
-}
-
 void triggers_init_fan_end(struct triggers_fan_end *e, const struct trigger_after *a,
                            const struct run *run)
 {
-    char schedule[RUN_JOB_CAP];
-
     e->entry.run = run->id;
     e->entry.job = (uint8_t)trigger_after_find_row(a, run->job);
     e->dependencies = trigger_after_hash_dependencies(a);
-    /* A schedule that is fired by hand without a time plans its run for the present microsecond. */
+    e->is_backfill = triggers_is_backfill(run);
     if (run->scheduled_us % SECOND_US != 0) {
-        return;
+        return; /* a schedule that is fired by hand without a time plans its run for the present */
     }
-    if (run->trigger == RUN_TRIGGER_SCHEDULE || is_repeat(run)) {
+    if (run->trigger == RUN_TRIGGER_SCHEDULE || triggers_is_repeat(run) ||
+        (run_is_step(run) && !trigger_has_period(triggers_find(e->node, str_of(run->job))))) {
         e->planned_us = run->scheduled_us;
-        e->is_backfill =
-            !triggers_is_firing_of_schedule(run, str_of(run_read_trigger_id(run, schedule)));
-    } else if (run_is_step(run) && !trigger_has_period(triggers_find(e->node, str_of(run->job)))) {
-        /* A step's record does not say whether its pipeline is a backfill. Assume so if the
-         * pipeline began over an hour after its planned time. */
-        e->planned_us = run->scheduled_us;
-        e->is_backfill = (int64_t)ulid_ms(run_get_pipeline(run)) - e->planned_us / 1000 > HOUR_MS;
     }
 }

@@ -108,6 +108,26 @@ bool triggers_is_firing_of_schedule(const struct run *run, struct str id)
     return memcmp(hash, run->request_hash, sizeof hash) == 0;
 }
 
+bool triggers_is_repeat(const struct run *run)
+{
+    AUTO_CAUSE struct run_stored_cause cause = run_read_cause(run);
+
+    return run->trigger == RUN_TRIGGER_API && cause.state.n != 0 && str_eqs(cause.job, run->job);
+}
+
+bool triggers_is_backfill(const struct run *run)
+{
+    char id[RUN_JOB_CAP];
+
+    if (run->scheduled_us == 0) {
+        return false;
+    }
+    if (run->trigger == RUN_TRIGGER_SCHEDULE) {
+        return !triggers_is_firing_of_schedule(run, str_of(run_read_trigger_id(run, id)));
+    }
+    return triggers_is_repeat(run) || run_read_step(run).is_backfill;
+}
+
 /* Returns the schedule of a run that has this schedule id, or NULL if that schedule is deleted. */
 static const struct trigger_schedule *find_present_schedule(const struct trigger_set *set,
                                                             const char *id,
