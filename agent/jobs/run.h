@@ -399,6 +399,9 @@ struct run {
     /* In a run of a batch: the batch's user_retries when the run was created or last retried.
      * Release 0.6.0 drops this member, so a batch may retry such a run once more. */
     uint16_t batch_retries;
+    /* In a run of a batch: how often the batch had ended when a user last retried this run alone.
+     */
+    uint16_t batch_ends;
     /* Set in every new run, and read by nobody here. A member of release 0.6.0 needs both to merge
      * in the order of replica.h. */
     uint8_t ends_stand;

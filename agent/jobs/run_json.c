@@ -531,6 +531,7 @@ const struct fields_row run_fields[] = {
     RUN(retries, "retries_used", UINT, .flags = FIELDS_INTERNAL),
     RUN(policy, "policy", OBJECT, .rows = policy_fields, .flags = FIELDS_INTERNAL),
     RUN(batch_retries, "batch_retries", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
+    RUN(batch_ends, "batch_ends", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(is_reopened, "reopened", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(ends_stand, "ends_stand", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(success_stands, "success_stands", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),

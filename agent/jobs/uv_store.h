@@ -195,8 +195,7 @@ struct job_store_batched {
     uint32_t attempt;
     enum run_state state;
     uint32_t owner; /* of a replica; 0: this node */
-    uint16_t batch_retries;
-    int64_t ended_us;
+    uint16_t batch_retries, batch_ends;
     uint64_t output_bytes, files_bytes;
 };
 typedef void job_store_batched_fn(void *arg, int status, const struct job_store_batched *v,

@@ -175,7 +175,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_INDEX_ROW_IS_BATCH] = "SELECT 1 FROM card WHERE owner = ? AND id = ? AND batch = id",
     [JOB_ST_INDEX_ROW_OWNER] = "SELECT owner FROM card WHERE owner > ? ORDER BY owner LIMIT 1",
     [JOB_ST_RUN_BATCHED] =
-        "SELECT id, attempt, state, ended, json_extract(record, '$.output_bytes'),"
+        "SELECT id, attempt, state, json_extract(record, '$.batch_ends'),"
+        " json_extract(record, '$.output_bytes'),"
         " json_extract(record, '$.files_bytes'), json_extract(record, '$.batch_retries')"
         " FROM run WHERE id > ? AND id <= ? ORDER BY id",
     [JOB_ST_REPLICA_BATCHED] = "SELECT record FROM copy WHERE id > ? AND id <= ? ORDER BY id",

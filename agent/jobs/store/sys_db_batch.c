@@ -36,7 +36,7 @@ static int own(struct job_db *db, const struct ulid *batch, const struct ulid *l
         *x = (struct job_store_batched){ .index = index_of(batch, sys_sqlite_column(&u, 0)),
                                          .attempt = (uint32_t)sqlite3_column_int64(u.st, 1),
                                          .batch_retries = (uint16_t)sqlite3_column_int64(u.st, 6),
-                                         .ended_us = sqlite3_column_int64(u.st, 3),
+                                         .batch_ends = (uint16_t)sqlite3_column_int64(u.st, 3),
                                          .output_bytes = (uint64_t)sqlite3_column_int64(u.st, 4),
                                          .files_bytes = (uint64_t)sqlite3_column_int64(u.st, 5) };
         r = x->index >= len || run_state_parse(sys_sqlite_column(&u, 2), &x->state) != 0
@@ -66,7 +66,7 @@ static int copies(struct job_db *db, const struct ulid *batch, const struct ulid
                                             .state = (enum run_state)run.state,
                                             .owner = run_owner(&run),
                                             .batch_retries = run.batch_retries,
-                                            .ended_us = run.ended_us,
+                                            .batch_ends = run.batch_ends,
                                             .output_bytes = run.output_bytes,
                                             .files_bytes = run.files_bytes };
         }

@@ -64,6 +64,7 @@ struct request {
     void (*before_response)(struct request *r, const struct run *run);
     /* The profile_key whose value run.profile is known to have; "": none. */
     char read_key[JOB_PROFILE_KEY_MAX + 1];
+    uint16_t batch_ends; /* for the run's record; 0: the record keeps its value */
     uint32_t batch_revision;
     struct digest batch_image;
     /* The job.variant of the batch's record and of its document, which has the batch's options too.

@@ -27,7 +27,6 @@ enum {
     CHUNK = 64,       /* lines that are read at a time */
     REFUSED_MS = 250, /* pause after the queue has refused a run */
     CHECK_MS = 1000,
-    RESTART_MS = 10 * 1000, /* a missing node may be back after this time */
 };
 
 /* The start of a line in the batch's file. */
@@ -68,9 +67,10 @@ struct runs_batch {
     bool asked;        /* loading of the document, the rules and the existing runs has begun */
     bool ready;        /* that loading is complete */
     bool is_searching; /* the members are being asked for the runs that the store lacks */
-    bool cancelled;    /* the batch was cancelled, so its runs have to end */
-    bool swept;        /* its live runs were sent a cancel */
-    bool ended;        /* all its runs have ended */
+    bool has_found_live_run; /* in the last such search */
+    bool cancelled;          /* the batch was cancelled, so its runs have to end */
+    bool swept;              /* its live runs were sent a cancel */
+    bool ended;              /* all its runs have ended */
     /* the job that the batch's rule `then` names has been submitted, or was refused for good */
     bool followed;
     bool lacks_then; /* the job in the rule `then` does not exist */
@@ -78,9 +78,7 @@ struct runs_batch {
     /* A run below this index that is PROGRESS_MISSING is a retry, and has to be created from its
      * line again. */
     uint32_t anew;
-    int64_t last_end_us; /* of its runs, by their executors' clocks */
     uint64_t pause_ms;
-    uint64_t searched_since_ms;
     struct scope_timer search_again;
     uint64_t check_ms; /* when to check next for runs that have left the queue unnoticed */
     bool checking;
@@ -164,8 +162,6 @@ static void report_batch_end(struct runs_batch *b, enum run_reason why, const ch
     if (why == RUN_REASON_EXIT) {
         result.exit_code = progress_has_batch_succeeded(&b->progress) ? 0 : 1;
     }
-    /* A retry compares these times, so the batch must not end before its runs. */
-    result.ended_us = b->last_end_us > sys_wall_us() ? b->last_end_us : 0;
     if (b->ready) {
         progress_copy_counts_to_record(&b->progress, &reported);
         result.usage = reported.usage;
@@ -563,12 +559,6 @@ static void submit_next_runs(struct runs_batch *b)
     }
 }
 
-static void record_run_state(struct runs_batch *b, uint32_t index, uint8_t state, int64_t ended_us)
-{
-    progress_set_run_state(&b->progress, index, state);
-    b->last_end_us = ended_us > b->last_end_us ? ended_us : b->last_end_us;
-}
-
 static void on_run_changed(void *arg, const struct run *run)
 {
     struct node *n = arg;
@@ -579,7 +569,7 @@ static void on_run_changed(void *arg, const struct run *run)
         return; /* only a run's owner knows whether another attempt follows */
     }
     if (b->ready && run->batch_index <= b->progress.len) {
-        record_run_state(b, run->batch_index - 1, run->state, run->ended_us);
+        progress_set_run_state(&b->progress, run->batch_index - 1, run->state);
         schedule_batch_advance(b);
     }
 }
@@ -606,7 +596,7 @@ static void on_run_states_read(void *arg, int status, const struct job_store_bat
     b->swept = false; /* cancel again: the first cancel misses a run that is still failing over */
     for (size_t i = 0; status == 0 && i < len; i++) {
         if ((BIT(v[i].state) & RUN_STATES_ENDED) != 0 && is_run_lost(b, v[i].index)) {
-            record_run_state(b, v[i].index, (uint8_t)v[i].state, v[i].ended_us);
+            progress_set_run_state(&b->progress, v[i].index, (uint8_t)v[i].state);
         }
     }
     schedule_batch_advance(b);
@@ -640,13 +630,20 @@ static void on_run_found_at_member(void *arg, uint32_t index, enum run_state sta
         state == RUN_SUCCEEDED ||
         ((BIT(state) & RUN_STATES_ENDED) != 0 && b->run.user_retries == 0 && !b->run.is_reopened);
 
-    if (is_final && b->progress.states[index] == PROGRESS_MISSING) {
+    if (b->progress.states[index] != PROGRESS_MISSING) {
+        return;
+    }
+    if (is_final) {
         CODE_PROBE(batch_run_found_at_member);
         progress_set_run_state(&b->progress, index, (uint8_t)state);
+    } else if ((BIT(state) & RUN_STATES_LIVE) != 0) {
+        CODE_PROBE(batch_awaits_run_at_member);
+        b->has_found_live_run = true;
     }
 }
 
 static void on_members_searched(void *arg, bool may_have_missed);
+static void read_batch_runs(void *arg);
 
 static struct runs_batch_search describe_search(struct runs_batch *b)
 {
@@ -665,30 +662,26 @@ static struct runs_batch_search describe_search(struct runs_batch *b)
 }
 
 /* A node that has only lately become the batch's replica node lacks runs that ended before. */
-static void search_members_after_failover(void *arg)
+static void search_members_after_failover(struct runs_batch *b)
 {
-    struct runs_batch *b = arg;
     const struct runs_batch_search search = describe_search(b);
 
+    b->has_found_live_run = false;
     b->is_searching = b->run.epoch > 1 && search.from < search.len;
     if (b->is_searching) {
         runs_search_members_for_batch_runs(b->node, scope_of(b), &search);
     }
 }
 
-/* No record is not "never ran". A run before a known run has been created, so the nodes that may
- * have it are awaited while their replicas count. Later runs mostly never were, and wait less. */
+/* No record is not "never ran", so the nodes that may have a run are awaited while their replicas
+ * count. A member's unfinished run is awaited until it has ended, or this node has a replica. */
 static void on_members_searched(void *arg, bool may_have_missed)
 {
     struct runs_batch *b = arg;
-    const struct runs_batch_search left = describe_search(b);
-    const bool lacks_created_run = left.from < left.known_len;
-    const bool is_early = loop_now_ms(b->node->loop) - b->searched_since_ms < RESTART_MS;
 
-    if (may_have_missed && (lacks_created_run || is_early)) {
-        CODE_PROBE(batch_awaits_missing_nodes);
-        scope_timer_start(scope_of(b), &b->search_again, CHECK_MS, 0, search_members_after_failover,
-                          b);
+    if (b->has_found_live_run || (may_have_missed && b->progress.counts[PROGRESS_MISSING] != 0)) {
+        CODE_PROBE_IF(batch_awaits_missing_nodes, may_have_missed);
+        scope_timer_start(scope_of(b), &b->search_again, CHECK_MS, 0, read_batch_runs, b);
         return;
     }
     b->is_searching = false;
@@ -700,11 +693,16 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
     struct runs_batch *b = arg;
 
     if (status != 0) {
-        b->asked = false; /* try again at the next tick */
+        scope_timer_start(scope_of(b), &b->search_again, CHECK_MS, 0, read_batch_runs, b);
         return;
     }
-    progress_init(&b->progress, b->run.batch_len, &b->rules);
+    if (!b->ready) {
+        progress_init(&b->progress, b->run.batch_len, &b->rules);
+    }
     for (size_t i = 0; i < len; i++) {
+        if (b->ready && b->progress.states[v[i].index] != PROGRESS_MISSING) {
+            continue;
+        }
         bool failed = (BIT(v[i].state) & RUN_STATES_ENDED) != 0 && v[i].state != RUN_SUCCEEDED;
         b->tried = failed && v[i].attempt > b->tried ? v[i].attempt : b->tried;
         struct run now;
@@ -717,12 +715,19 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
         } else if (failed && !b->run.is_reopened && v[i].batch_retries < b->run.user_retries) {
             state = PROGRESS_AGAIN;
         }
-        record_run_state(b, v[i].index, state, v[i].ended_us);
+        progress_set_run_state(&b->progress, v[i].index, state);
     }
     b->ready = true;
-    b->searched_since_ms = loop_now_ms(b->node->loop);
     search_members_after_failover(b);
     schedule_batch_advance(b);
+}
+
+static void read_batch_runs(void *arg)
+{
+    struct runs_batch *b = arg;
+
+    job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len, on_batch_runs_read,
+                      b);
 }
 
 static void read_batch_rules(void *p)
@@ -750,8 +755,7 @@ static void on_rules_read(void *arg)
     }
     b->rules = b->reading->rules;
     end_reading_batch_file(b);
-    job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len, on_batch_runs_read,
-                      b);
+    read_batch_runs(b);
 }
 
 static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec)

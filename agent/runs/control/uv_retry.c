@@ -31,6 +31,7 @@ static void enqueue_retry(struct request *r, const struct run *run, const struct
     if (run_is_of_batch(run) && job_core_run(get_run_queue(r->node), run_batch(run), &batch)) {
         next.batch_retries = batch.user_retries;
     }
+    next.batch_ends = r->batch_ends != 0 ? r->batch_ends : run->batch_ends;
     next.is_reopened = r->is_reopening;
     runs_spare_from_deletion(r->node, &next);
     runs_process_job_event(r->node, &ev);
@@ -222,7 +223,7 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
     uint32_t gone = (uint32_t)run_batch_sum(&r->run, BIT(RUN_SUCCEEDED));
 
     for (size_t i = 0; status == 0 && i < len && gone != 0; i++) {
-        const bool is_later_retry = v[i].attempt > 1 && v[i].ended_us > r->run.ended_us;
+        const bool is_later_retry = v[i].batch_ends > r->run.user_retries;
         gone -= v[i].state == RUN_SUCCEEDED && !is_later_retry ? 1 : 0;
     }
     if (status != 0) {
@@ -237,11 +238,25 @@ static void on_batch_runs_read(void *arg, int status, const struct job_store_bat
     }
 }
 
+static void on_batch_of_run_read(void *arg, int status, const struct run *batch, bool own)
+{
+    struct request *r = arg;
+
+    if (status == 0) {
+        r->batch_ends = (uint16_t)(batch->user_retries + (run_is_ended(batch) ? 1 : 0));
+    }
+    job_store_get_run(r->node->store, scope_of(r), r->id, on_run_read, r);
+}
+
 static void on_run_or_batch_read(void *arg, int status, const struct run *run,
                                  const struct job *spec)
 {
     struct request *r = arg;
 
+    if (status == 0 && run_is_of_batch(run) && !r->follows_batch) {
+        job_store_get_known(r->node->store, scope_of(r), run_batch(run), on_batch_of_run_read, r);
+        return;
+    }
     if (status != 0 || !run_is_batch(run) || !run_has_ended_unsuccessfully(run)) {
         on_run_read(r, status, run, spec);
         return;
