@@ -219,6 +219,53 @@ SCENARIO(a_key_holds_while_all_nodes_with_its_run_are_down)
     virtual_cluster_stop();
 }
 
+static void on_follower_submitted(void *arg, const struct answer_error *error,
+                                  const struct run *run, bool replayed)
+{
+    struct script_answer *answer = arg;
+
+    answer->came = true;
+    answer->code = error != NULL ? error->code : ANSWER_OK;
+    if (error == NULL) {
+        answer->run = *run;
+    }
+}
+
+static void submit_follower(size_t host, struct script_answer *ret)
+{
+    const struct runs_submit_args args = { .job = STR("job"),
+                                           .trigger = RUN_TRIGGER_AFTER,
+                                           .idempotency_key = STR("after:key"),
+                                           .request_hash = { 1 } };
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+
+    ret->came = false;
+    runs_submit(virtual_hosts[host].node, &args, on_follower_submitted, ret);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(ret->came);
+}
+
+/* The second submit is that of a node which adopts a stale replica of the preceding run. */
+SCENARIO(the_key_of_a_follower_holds_while_all_nodes_with_its_run_are_down)
+{
+    begin_cluster(5, 2);
+    submit_follower(0, &first);
+    const size_t replica = script_host_of(first.run.replica_nodes[0]);
+    const size_t other = replica == 1 ? 2 : 1;
+    script_pass(15);
+    script_power_off(0);
+    script_power_off(replica);
+    script_pass(15);
+    submit_follower(other, &second);
+    assert_int_equal(second.code, ANSWER_KEY_IN_FLIGHT);
+    virtual_node_start(&virtual_hosts[replica]);
+    script_pass(15);
+    submit_follower(other, &second);
+    assert_int_equal(second.code, ANSWER_OK);
+    assert_int_equal(second.run.created_us, first.run.created_us);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_key_holds_when_a_slow_arbiter_is_not_waited_for)
 {
     begin_cluster(3, 2);

@@ -685,9 +685,9 @@ bool runs_claim_key(struct node *n, struct scope *scope, struct str key, const s
     x->claim.how = JOB_CLAIM_ASK;
     x->claim.run = run->id;
     memcpy(x->claim.hash, run->request_hash, sizeof(x->claim.hash));
-    /* An API client gets 409 and tries again later. A schedule, a sensor or an `after` trigger has
-     * to start its run even while nodes are down. */
-    x->awaits_missing = !runs_is_run_of_firing(run);
+    /* An API client or an `after` trigger tries again later. A schedule or a sensor has to go on
+     * even while nodes are down. */
+    x->awaits_missing = !runs_is_run_of_firing(run) || run->trigger == RUN_TRIGGER_AFTER;
     begin_voting_round(x);
     return true;
 }
