@@ -52,6 +52,9 @@ enum {
  * record and the document say; the owner's core adds what was learned. */
 void capacity_request_of(const struct run *run, const struct job *job,
                          struct str texts[CAPACITY_TEXTS_MAX], struct route_request *ret);
+/* Makes a run hold at least the processor that a new job's run holds, if a wrong guess would cost
+ * the run dearly. Call it when req->turn is complete. */
+void capacity_apply_caution(const struct run *run, struct route_request *req);
 
 /* Returns that `turn` by itself. `job` may be NULL. */
 struct route_turn capacity_describe_turn(const struct run *run, const struct job *job);

@@ -6,6 +6,7 @@
 #include "agent/executor/learn.h"
 #include "agent/image/image.h"
 #include "agent/routing/data.h"
+#include "agent/routing/disk_time.h"
 #include "common/insist.h"
 
 struct route_turn capacity_describe_turn(const struct run *run, const struct job *job)
@@ -68,6 +69,30 @@ void capacity_request_of(const struct run *run, const struct job *job,
     for (size_t i = 0; i < job->prefer.n && i < JOB_REQUIRE_MAX; i++) {
         texts[CAPACITY_REQUIRE_MAX + i] = str_of(job->prefer.v[i]);
         ret->prefer_len = i + 1;
+    }
+}
+
+/* Would the run come to harm among many that were all taken for lighter than they are? */
+static bool needs_caution(const struct run *run, const struct route_request *req)
+{
+    /* A step's runs differ in their arguments, and a second attempt finds the first one's files. */
+    if (run->policy.retries_asked_max == 0 || run->step[0] != '\0') {
+        return true;
+    }
+    /* The job's earlier runs may have found in the page cache what this run has to read. */
+    const struct route_turn of_new_job = { .timeout_ms = req->turn.timeout_ms };
+    return req->turn.disk_milli == 0 && req->needs != NULL && req->needs->mounts_len != 0 &&
+           route_is_timeout_near(&of_new_job);
+}
+
+void capacity_apply_caution(const struct run *run, struct route_request *req)
+{
+    enum { BUSY_MILLI = 850 }; /* a run that keeps so much busy has one busy thread */
+    const uint32_t first = req->cpu_milli != 0 && req->cpu_milli < 1000 ? req->cpu_milli : 1000;
+
+    if (req->cores_milli < first && needs_caution(run, req)) {
+        /* With 0 the run counts as not known, and frees its processor once it is seen to wait. */
+        req->cores_milli = first < 1000 || req->cores_milli >= BUSY_MILLI ? first : 0;
     }
 }
 

@@ -534,6 +534,7 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
     capacity_request_of(&o->run, o->job, texts, &request);
     supply_programs_request(n, &o->run, o->job, &request);
     request.turn = o->turn;
+    capacity_apply_caution(&o->run, &request);
     request.disk_bytes = request.disk_bytes != 0 ? request.disk_bytes : o->turn.disk_bytes;
     return words[capacity_ask(n->executor->capacity, o->run.id, o->run.attempt, &request,
                               loop_now_ms(n->loop))];

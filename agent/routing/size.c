@@ -187,8 +187,10 @@ void route_size_decide(const struct route_totals *known, const struct route_size
     }
     const bool trusted = (ask->fixed_bytes == 0 && !ask->one_off) ||
                          (known != NULL && known->own_memory_runs >= RESERVE_RUNS_MIN);
-    s.reserve_bytes =
-        trusted && s.learned_bytes != 0 ? at_most(s.learned_bytes, s.limit_bytes) : s.limit_bytes;
+    s.reserve_bytes = s.limit_bytes;
+    if (trusted && s.learned_bytes != 0 && !ask->has_no_retry) {
+        s.reserve_bytes = at_most(s.learned_bytes, s.limit_bytes);
+    }
     *ret = s;
 }
 

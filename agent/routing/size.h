@@ -6,7 +6,8 @@
  * histogram of memory needs. If the run's size explains most of their spread, p99 comes from the
  * needs relative to a fitted line a + b * size. The margin falls as 1/n over n runs: a run above
  * its reservation is killed only on a full node, and is then tried again. Learning never lowers the
- * *limit*, because a program may size its heap by it. A limit that the user set always wins.
+ * *limit*, because a program may size its heap by it. A limit that the user set always wins. A run
+ * that allows no retry reserves its whole limit.
  */
 #ifndef AGENT_ROUTING_SIZE_H
 #define AGENT_ROUTING_SIZE_H

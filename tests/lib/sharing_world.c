@@ -343,6 +343,7 @@ static void add_task(struct sharing_world *w, struct sharing_group *g, unsigned 
              0);
     run_set_text(t->run.job, sizeof t->run.job, str_of(job->name));
     t->run.revision = 1;
+    t->run.policy.retries_asked_max = 3;
     t->run.limits.timeout_ms = (uint64_t)(t->process.timeout_s * 1000);
     t->run.batch_index = g->submit.is_batch ? i + 1 : 0;
     t->run.batch_len = g->submit.is_batch ? g->submit.runs : 0;

@@ -226,6 +226,23 @@ TEST(a_large_run_counts_whenever_it_came)
     }
 }
 
+TEST(a_run_that_allows_no_retry_reserves_its_whole_limit)
+{
+    struct route_learn *l = learners_new("a", "c", 0);
+    struct route_size_ask ask = { .has_no_retry = true };
+    struct route_totals t;
+    struct route_size s;
+
+    memory_runs(l, 30, 20 * MIB);
+    assert_true(route_learn_totals(l, STR("j"), 1, &t));
+    route_size_decide(&t, &ask, &s);
+    assert_int_equal(s.reserve_bytes, ROUTE_MEMORY_FIRST);
+    ask.fixed_bytes = 300 * MIB;
+    route_size_decide(&t, &ask, &s);
+    assert_int_equal(s.reserve_bytes, 300 * MIB);
+    route_learn_free(l);
+}
+
 TEST(the_margin_shrinks_unless_a_killed_run_gets_no_more_memory)
 {
     for (uint64_t need = 20 * MIB; need < 2000ULL * MIB; need += need / 37) {
@@ -238,7 +255,7 @@ TEST(the_margin_shrinks_unless_a_killed_run_gets_no_more_memory)
         assert_true(size_of(l, 4096ULL * MIB, 0).learned_bytes > need + need / 5);
         assert_true(route_learn_totals(l, STR("j"), 1, &t));
         route_size_decide(&t, &(struct route_size_ask){ .has_no_retry = true }, &once);
-        assert_true(once.reserve_bytes > need + need / 5);
+        assert_true(once.learned_bytes > need + need / 5);
         route_learn_free(l);
     }
 }

@@ -274,6 +274,21 @@ def test_parallel_steps_of_one_name_take_turns(make_flow):
     assert count_most_at_once(flow.list_runs("busy")) == 1
 
 
+@pytest.mark.parametrize("options", [[], ["--retries", "0"]])
+def test_large_runs_of_a_step_that_was_small_are_not_killed(make_flow, options):
+    with only_processors(1):
+        flow = make_flow(node__memory="400MiB", sandbox__memory="128MiB")
+
+    def run_step(script):
+        command = flow.command("grows", "sh", "-c", script)
+        return flow.run(command[:2] + options + command[2:])[0]
+    assert [run_step("sleep 1.1") for _ in range(2)] == [0, 0]
+    large = "dd if=/dev/zero bs=120M count=1 | { head -c 1 >/dev/null; sleep 1.2; }; true"
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        assert list(pool.map(run_step, [large] * 4)) == [0] * 4
+    assert [r["attempt"] for r in flow.list_runs("grows")] == [1] * 6
+
+
 @pytest.mark.slow
 def test_the_names_of_steps_are_bounded(node_with_image):
     """With SLOW=1, the tombstones of the forgotten names would fill the table's budget."""

@@ -118,6 +118,53 @@ TEST_ON_NODE(a_jobs_runs_hold_the_processors_once)
     assert_int_equal(fill_node(s, make_known_job(4, hour_us, 2000)), 1);
 }
 
+/* Returns how many such runs start at once, and ends them. */
+static unsigned count_first_wave(struct scene *s, const struct run *run, struct route_request req)
+{
+    const unsigned before = s->runs;
+
+    capacity_apply_caution(run, &req);
+    const unsigned count = fill_node(s, req);
+    for (unsigned i = before; i <= s->runs; i++) {
+        (void)capacity_release(s->room, make_id(i), 1);
+    }
+    return count;
+}
+
+TEST_ON_NODE(a_step_or_a_run_without_retry_starts_no_more_densely_than_a_new_jobs)
+{
+    const struct run usual = { .policy.retries_asked_max = 3 };
+    const struct run step = { .policy.retries_asked_max = 3, .step = "sort" };
+    const struct run once = { .policy.retries_asked_max = 0 };
+
+    for (uint32_t milli = 10; milli <= 850; milli += 140) {
+        const struct route_request req = make_known_job(1, brief_us, milli);
+        assert_in_range(count_first_wave(*state, &usual, req), 3, 56);
+        assert_int_equal(count_first_wave(*state, &step, req), 2);
+        assert_int_equal(count_first_wave(*state, &once, req), 2);
+    }
+}
+
+TEST_ON_NODE(sleepers_start_together_unless_they_may_read_and_have_little_time)
+{
+    static const struct needs volume = { .mounts_len = 1,
+                                         .mounts = { { .name = "data", .optional = true } } };
+    const struct run usual = { .policy.retries_asked_max = 3 };
+    struct route_request req = make_known_job(1, brief_us, 10);
+
+    req.turn.timeout_ms = 20000;
+    assert_int_equal(count_first_wave(*state, &usual, req), 56);
+    req.needs = &volume;
+    assert_int_equal(count_first_wave(*state, &usual, req), 2);
+    req.turn.timeout_ms = 60000;
+    assert_int_equal(count_first_wave(*state, &usual, req), 56);
+    /* A known reader is limited by its disk, which may serve many. */
+    req.turn.timeout_ms = 20000;
+    req.turn.disk_milli = 1000;
+    capacity_apply_caution(&usual, &req);
+    assert_int_equal(req.cores_milli, 10);
+}
+
 TEST_ON_NODE(a_number_of_slots_is_the_only_bound)
 {
     struct scene *s = *state;
