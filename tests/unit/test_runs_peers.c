@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "agent/executor/learn.h"
+#include "agent/routing/data.h"
 #include "agent/runs/core/core.h"
 #include "common/insist.h"
 #include "common/rng.h"
@@ -482,6 +483,98 @@ TEST_WITH_FIXTURE(a_payload_moves_only_when_that_pays)
         runs_case_place(f, runs_case_submit_run(f, &run), 100, NULL);
         assert_int_equal(f->fx.decision.chosen, bytes == 1000 ? 1 : 0);
     }
+    runs_core_set_run_time_model(f->core, NULL);
+    route_learn_free(l);
+}
+
+/* The row of a peer whose only card is free or taken. */
+static void report_card(struct runs_case *f, const char *name, const char *class_id,
+                        uint32_t free_cards)
+{
+    const struct route_fact facts[] = { { STR("node.class"), str_of(class_id) },
+                                        { STR("device.v.com/gpu"), STR("1") } };
+    const uint64_t image = 77;
+
+    runs_case_step(
+        f,
+        (struct runs_event){
+            .type = RUNS_EV_PEER,
+            .peer = { .name = name,
+                      .has = RUNS_PEER_HAS_LOAD | RUNS_PEER_HAS_FACTS | RUNS_PEER_HAS_IMAGES,
+                      .size = { .slots = 4, .memory_bytes = 4000 },
+                      .slots_free = 4,
+                      .memory_free_bytes = 4000,
+                      .stock = { .kinds_len = 1,
+                                 .kinds = { { route_kind_hash(STR("v.com/gpu")), free_cards } } },
+                      .facts = facts,
+                      .facts_len = ARRAY_LEN(facts),
+                      .images = &image,
+                      .images_len = 1 } });
+}
+
+static struct ulid submit_to_j(struct runs_case *f)
+{
+    struct run run;
+
+    run_init(&run, (struct ulid){ .b = { 0 } }, 1700000000000000);
+    run_set_text(run.job, sizeof run.job, STR("j"));
+    run.limits.memory_bytes = 100;
+    return runs_case_submit_run(f, &run);
+}
+
+static void place_on_card(struct runs_case *f, struct ulid id, unsigned tries)
+{
+    static const struct needs card = { .devices_len = 1,
+                                       .devices = { { .kind = "v.com/gpu", .count = 1 } } };
+
+    runs_case_step(f, (struct runs_event){ .type = RUNS_EV_PLACE,
+                                           .job = { .id = id, .attempt = 1 },
+                                           .tries = tries,
+                                           .request = { .memory_bytes = 100, .needs = &card },
+                                           .image = { .hash = 77, .warm = true, .here = true } });
+}
+
+TEST_WITH_FIXTURE(a_late_row_does_not_take_the_card_that_a_run_has_freed)
+{
+    struct runs_case *f = *state;
+    const struct job_result done = { .reason = RUN_REASON_EXIT, .usage.devices = "v.com/gpu=0" };
+    struct ulid id = submit_to_j(f);
+
+    report_card(f, "n2", "fast", 1);
+    place_on_card(f, id, 0);
+    offered(f, id, "n2", RUNS_OFFER_ACCEPTED, 3);
+    runs_case_job(f, (struct job_event){ .type = JOB_EV_ENDED,
+                                         .id = id,
+                                         .attempt = 1,
+                                         .node = "n2",
+                                         .elsewhere = true,
+                                         .result = &done });
+    f->now_ms += 50;
+    report_card(f, "n2", "fast", 0);
+    id = submit_to_j(f);
+    place_on_card(f, id, 0);
+    assert_non_null(f->fx.offer);
+    offered(f, id, "n2", RUNS_OFFER_REFUSED, 3);
+    place_on_card(f, id, 1);
+    assert_int_equal(f->fx.verdicts[1].kind, ROUTE_DEVICE_TAKEN);
+}
+
+TEST_WITH_FIXTURE(a_faster_card_that_a_row_shows_as_taken_gets_one_offer)
+{
+    struct runs_case *f = *state;
+    struct route_learn *l = learners_new("n1", "own", 0);
+
+    teach(l, "n2", "fast", 1000000);
+    teach(l, "n3", "slow", 3000000);
+    runs_core_set_run_time_model(f->core, l);
+    report_card(f, "n2", "fast", 0);
+    report_card(f, "n3", "slow", 1);
+    const struct ulid id = submit_to_j(f);
+    place_on_card(f, id, 0);
+    assert_string_equal(f->fx.offer, "n2");
+    offered(f, id, "n2", RUNS_OFFER_REFUSED, 4);
+    place_on_card(f, id, 1);
+    assert_string_equal(f->fx.offer, "n3");
     runs_core_set_run_time_model(f->core, NULL);
     route_learn_free(l);
 }

@@ -50,8 +50,9 @@ static void release_peer_capacity(struct runs_core *c, const struct job_event *e
                                 capacity_cores_of(&run.limits));
         runs_core_record_peer_measurements(c, &run, p, ev->result);
         p->blocked_ms = 0; /* the peer has a free slot now, even if it refused earlier */
-        p->inventory_stale =
-            p->inventory_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
+        if (run.limits.on_disk || run.limits.disk_learned || ev->result->usage.devices[0] != '\0') {
+            p->stock_freed_ms = c->now_ms;
+        }
         if (!ulid_is_zero(ev->result->usage.worker.id) && ev->result->reason == RUN_REASON_EXIT &&
             ev->result->exit_code == 0) {
             runs_core_peer_set_idle_workers(c, p, str_of(run.job));
@@ -425,6 +426,30 @@ static void offer_before_waiting(const struct runs_core *c, const struct route_r
     }
 }
 
+/* A peer's row shows a disk or devices as taken for a while after another owner's run has ended.
+ * So before a run goes to a slower node, decide again without the stock of the fastest such peer.
+ * If the row was right, that peer refuses the offer. */
+static void doubt_taken_stock(struct runs_core *c, const struct route_request *req,
+                              struct runs_effects *fx)
+{
+    const uint64_t chosen_us = c->candidates[fx->decision.chosen].learned.mean_us;
+    uint64_t least_us = chosen_us - chosen_us / 10;
+    size_t fastest = 0;
+
+    for (size_t i = 1; i < fx->candidates_len; i++) {
+        const enum route_verdict_kind kind = c->verdicts[i].kind;
+        if ((kind == ROUTE_DEVICE_TAKEN || kind == ROUTE_DISK_TAKEN) &&
+            c->candidates[i].learned.mean_us < least_us && route_has_room(req, &c->candidates[i])) {
+            least_us = c->candidates[i].learned.mean_us;
+            fastest = i;
+        }
+    }
+    if (fastest != 0) {
+        c->candidates[fastest].stock = NULL;
+        route_decide(req, c->candidates, fx->candidates_len, c->verdicts, &fx->decision);
+    }
+}
+
 static void place_run(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
 {
     struct job_event answer = ev->job;
@@ -435,6 +460,9 @@ static void place_run(struct runs_core *c, const struct runs_event *ev, struct r
     bool known = job_core_run(c->jobs, ev->job.id, &run);
 
     decide_placement(c, known ? &run : NULL, &req, &ev->image, &fx->decision, &fx->candidates_len);
+    if (ev->tries == 0 && fx->decision.chosen >= 0) {
+        doubt_taken_stock(c, &req, fx);
+    }
     const bool no_match = !fx->decision.possible && c->now_ms >= c->settled_ms &&
                           !is_any_node_draining(c, fx->candidates_len) &&
                           ev->absent != RUNS_ABSENT_FITS;
@@ -535,7 +563,7 @@ static void handle_offer_response(struct runs_core *c, const struct runs_event *
         return;
     }
     runs_core_apply_answered_load(c, &ev->peer);
-    p->inventory_stale = false;
+    p->stock_freed_ms = 0;
     /* The load keeps only runs like this one off the peer. A peer with another reason gets no
      * offers at all for a while. */
     if (!is_refused_for_load(p, ev)) {

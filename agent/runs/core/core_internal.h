@@ -18,8 +18,8 @@ struct runs_core_peer {
     uint64_t answered_ms; /* when that response arrived; 0: none is valid */
     uint64_t blocked_ms;  /* the peer gets no offers before this time */
     bool lets_pass;       /* but for those of runs that pass: it has refused only an ordinary run */
-    /* a run of this node has freed disk or devices there since p.stock was published */
-    bool inventory_stale;
+    /* When a run of this node last freed disk or devices there; 0 after a refusal. */
+    uint64_t stock_freed_ms;
     bool is_surplus;
     bool is_excess;
     struct route_workers workers; /* as in the peer's load row */

@@ -230,7 +230,6 @@ bool runs_core_update_peer(struct runs_core *c, const struct runs_peer *p)
                p->memory_free_bytes > peer->p.memory_free_bytes ||
                route_stock_grew(&peer->p.stock, &p->stock);
         peer->p.stock = p->stock;
-        peer->inventory_stale = false;
         copy_peer_workers(&peer->workers, p);
         peer->p.slots_free = p->slots_free;
         peer->p.cpu = p->cpu;
@@ -309,6 +308,12 @@ static uint64_t get_age_ms(const struct runs_core *c, uint64_t since_ms)
     return c->now_ms > since_ms ? c->now_ms - since_ms : 0;
 }
 
+/* A row that arrives after a run's end may still count that run's disk and devices. */
+static bool is_stock_stale(const struct runs_core_peer *p)
+{
+    return p->stock_freed_ms != 0 && p->seen_ms <= p->stock_freed_ms + RUNS_ROW_HELD_MS;
+}
+
 size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t image_bytes)
 {
     const struct route_cold_line guess = route_cold_guess(ROUTE_COLD_AWAY);
@@ -341,7 +346,7 @@ size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t i
             .cold_us = route_cold_us(p->p.cold.runs != 0 ? &p->p.cold : &guess, image_bytes),
             .cold_runs = p->p.cold.runs,
             .age_us = get_age_ms(c, probed ? p->answered_ms : p->seen_ms) * 1000,
-            .stock = p->inventory_stale ? NULL : &p->p.stock,
+            .stock = is_stock_stale(p) ? NULL : &p->p.stock,
             .workers = get_peer_workers(c, p),
             .facts = p->p.facts,
             .facts_len = p->p.facts_len,
