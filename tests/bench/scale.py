@@ -30,7 +30,7 @@ CALLS = ["status", "runs?limit=20", "runs?job=true&state=succeeded&limit=20",
          "runs?node=n&limit=20", "runs?reason=oom", "runs?counts=true&limit=1",
          "runs?counts=true&limit=1&since=1h", "history"]
 # The smaller size of each measure: with --quick, and without. A node offers about 4,400 short tags
-# to others (manual/membership.md), and the measure of tags waits until all are offered.
+# to others (manual/cluster.md), and the measure of tags waits until all are offered.
 SIZES = {"retention": (1000, 10_000), "start": (100, 2000), "document": (200, 1000),
          "tag": (100, 400), "disk": (20, 1000), "listing": (3000, 10_000),
          "cancel": (300, 8000), "restore": (100, 1000)}

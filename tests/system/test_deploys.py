@@ -244,7 +244,8 @@ def test_a_rollback_brings_the_code_back(node, tmp_path):
 
 
 def test_a_rollback_restores_every_field(node):
-    document = {**json.loads(blocks("packaging/manual/documents.md")[-1]), "name": "whole"}
+    example = blocks("packaging/manual/jobs.md", "## The job document", "## What a job sees")[-1]
+    document = {**json.loads(example), "name": "whole"}
     for each in document, job("whole"):
         assert apply(node, each)[0] == 0
     node.cli("rollback", "whole", "--force")

@@ -79,7 +79,7 @@ def test_the_login_timer_of_the_manual_sets_the_secret(node, paste, tmp_path):
 
 
 def test_the_documents_of_the_manual_are_taken(node, tmp_path):
-    found = [block for page in ("documents", "callbacks", "secrets", "hooks")
+    found = [block for page in ("jobs", "notifications", "secrets", "hooks")
              for block in blocks(f"packaging/manual/{page}.md")]
     whole = next(b for b in found if b.startswith('{ "name": "report"'))
     callbacks = next(b for b in found if b.startswith('"callbacks"'))
@@ -136,8 +136,8 @@ def test_the_tutorial_can_be_pasted(newcomer):
 
 
 def test_the_page_on_the_api_runs(node, paste):
-    page = "packaging/manual/api.md"
-    p = paste("\necho ====\n".join(blocks(page)), AGENT_TOKEN="",
+    page = "packaging/manual/calls.md"
+    p = paste("\necho ====\n".join(blocks(page, "## The HTTP API", "## Batches")), AGENT_TOKEN="",
               NODE_URL=f"http://{with_the_readmes_image(node, paste).addr}")
     assert p.returncode == 0, p
     problems, job, waited, later, repeated, listed, error, _ = p.stdout.decode().split("====\n")
@@ -178,7 +178,7 @@ def test_the_line_of_a_crontab_becomes_a_job(node, paste):
 
 
 def test_the_page_on_schedules_runs(node, paste):
-    p = paste("\n".join(blocks("packaging/manual/schedules.md")),
+    p = paste("\n".join(blocks("packaging/manual/schedules.md", "# Schedules", "## Backfill")),
               AGENT_ADDR=with_the_readmes_image(node, paste).addr)
     assert p.returncode == 0 and b"\nnight report for 2" in p.stdout, p
     assert b"job/report-gap created" in p.stdout
@@ -187,7 +187,7 @@ def test_the_page_on_schedules_runs(node, paste):
 def test_the_recipes_of_the_manual_run(node, paste, tmp_path):
     with_the_readmes_image(node, paste)
     done = [paste(lines, AGENT_ADDR=node.addr)
-            for lines in blocks("packaging/manual/recipes.md")]
+            for lines in blocks("packaging/manual/recipes.md", "## An MQTT", "## Recipes with")]
     assert [p for p in done if p.returncode != 0] == []
     alarm, chain, _ = (p.stdout.decode() for p in done)
     assert "\nyes: " in alarm
@@ -229,7 +229,7 @@ def test_the_calls_of_the_manual_run(node_with_image, paste, tmp_path):
 @needs_loop
 def test_the_data_examples_of_the_manual_run(make_node, paste, tmp_path):
     conf, *examples = sorted(blocks("packaging/manual/data.md")
-                             + blocks("packaging/manual/devices.md"),
+                             + blocks("packaging/manual/resources.md", "## Devices"),
                              key=lambda b: not b.startswith("[volumes]"))
     (directory(tmp_path / "srv/data") / "a-data-set").touch()
     directory(tmp_path / "srv/shared", 5000)

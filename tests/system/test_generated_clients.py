@@ -130,7 +130,7 @@ console.log(JSON.stringify(files.map(file => validate(file) ? null : validate.er
 def test_the_schema_for_editors_takes_the_examples():
     texts = [path.read_text() for path in (TOP / "packaging/examples").glob("*/job.yaml")]
     right = [job for text in texts for job in yaml.safe_load_all(text)]
-    right += [json.loads(blocks("packaging/manual/documents.md")[0]), list(right),
+    right += [json.loads(blocks("packaging/manual/jobs.md")[0]), list(right),
               {"$schema": "s", "name": "a", "code": {"from": "b", "install": {"command": "make"}}}]
     wrong = [{"name": "a"}, {"image": "b"}, {"name": "a", "image": "b", "timout": 1},
              {"name": "a", "code": {"from": "b", "install": "pib"}}, [{"name": "a"}]]

@@ -13,7 +13,7 @@ from lambda_images import layer_of, libraries
 from program_images import push_programs
 from test_docs import blocks, paste, with_the_readmes_image  # noqa: F401 (a fixture)
 
-RECIPES = "packaging/manual/recipes-programs.md"
+RECIPES = "packaging/manual/recipes.md"
 LOOPBACK = "packaging/manual/loopback.md"
 
 

@@ -19,7 +19,7 @@ from lambda_images import PYTHON, layer_of, libraries
 from test_docs import blocks
 from test_triggers import ended_runs, runs_of
 
-PAGE = "packaging/manual/recipes-integrations.md"
+PAGE = "packaging/manual/recipes.md"
 PACKAGES = pathlib.Path("/usr/lib/python3/dist-packages")
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900),
               pytest.mark.skipif(not os.environ.get("SLOW"), reason="SLOW=1: foreign servers")]

@@ -24,6 +24,10 @@ def page(name):
     return (TOP / f"packaging/manual/{name}.md").read_text()
 
 
+def variables():
+    return rows(page("jobs").partition("\n## Variables\n")[2])
+
+
 def documented():
     """{path: [takes, default, meaning]}, with paths such as triggers.hooks[].verify.kind."""
     top, *members = page("fields").split("\n## Members of `")
@@ -113,13 +117,13 @@ def test_every_variable_has_its_row():
     given = given - {"OMP_"} | {"HOOK_", "CE_"}
     given |= {"AGENT_EXTENSIONS_DIR", *lambda_variables()}
     assert {"AWS_" if name.startswith("AWS_") else name for name in given} == {
-        name.rstrip("…") for name in rows(page("variables"))}
+        name.rstrip("…") for name in variables()}
 
 
 def test_a_plain_run_has_the_variables_that_are_always_set(shared_node, image):
     out = shared_node.cli("submit", "--wait", image, "env").stdout.decode()
     found = {line.partition("=")[0] for line in out.splitlines()}
-    table = rows(page("variables"))
+    table = variables()
     assert {name for name, (when, _) in table.items() if when == "always"} <= found <= set(table)
 
 
