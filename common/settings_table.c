@@ -94,8 +94,9 @@ static const struct conf_key keys[] = {
           "beyond store.min_free_bytes. 0: no run has a disk or a cache here." },
     { AT(node, price_milli), .key = "price", .type = CONF_MILLI, .def = "none",
       .max = SETTINGS_PRICE_MAX_MILLI, .zero = "none", .reloadable = true,
-      .help = "What an hour of this node costs, in money or in watts: the same unit on all nodes.\n"
-              "'agent advise' compares node classes by it. Placement does not use it." },
+      .help =
+          "What an hour of this node costs, in money or in watts: the same unit on all nodes.\n"
+          "'agent advise' compares node classes by it, and scaling chooses the cheaper pool by it." },
     { AT(node, labels), .key = "labels", .type = CONF_LIST, .def = "",
       .help = "key=value pairs that jobs can ask for." },
     { AT(node, capabilities_mask), .key = "capabilities_mask", .type = CONF_LIST, .def = "",
@@ -239,7 +240,7 @@ static const struct conf_key keys[] = {
     { AT(cluster, leave_on_stop), .key = "leave_on_stop", .type = CONF_BOOL, .def = "no",
       .reloadable = true,
       .help = "yes: stopping the service is an 'agent leave', for machines that never come back.\n"
-              "A restart is none." },
+              "A restart does not make the node leave." },
     { AT(cluster, leave_when_idle_ms), .key = "leave_when_idle", .type = CONF_DURATION,
       .def = "never", .min = SECONDS(1), .max = DAYS(365), .most = "never", .reloadable = true,
       .help = "A runner that has had no work for this long leaves the cluster, and exits with\n"
@@ -427,8 +428,8 @@ static const struct conf_key keys[] = {
       .choices = networks, .reloadable = true, .help = "The default network of jobs." },
     { AT(sandbox, allow_host_network), .key = "allow_host_network", .type = CONF_BOOL, .def = "no",
       .help =
-          "May a job ask for the machine's network? Needs auth.tokens_file: a job could otherwise call\n"
-          "this API." },
+          "May a job ask for the machine's network? The API must then ask for tokens, because a job\n"
+          "could otherwise call it." },
     { AT(sandbox, allow_nat), .key = "allow_nat", .type = CONF_BOOL, .def = "yes",
       .help =
           "May a job ask for a network of its own, from which it reaches others (network nat)? Needs\n"
@@ -672,10 +673,20 @@ const struct conf_table settings_table = {
     .about =
         "agent.conf - configuration of the agent.\n"
         "\n"
-        "Every key with its default. Uncomment a line to change it; every key can also be given as\n"
-        "--section.key=value. Unknown keys and bad values are errors. Sizes: k, M, G, T and KiB to TiB\n"
-        "count in 1024s, kB to TB in 1000s. Behind a value \" # \" begins a comment; quotes round a\n"
-        "value are not part of it.\n"
+        "A node needs no settings to start, and 'agent init' or 'agent join' writes those of a cluster.\n"
+        "These are the ones that most people change:\n"
+        "\n"
+        "  node.data_dir, node.memory, node.labels: where data is kept, and what this machine offers.\n"
+        "  http.listen, http.names: the address and the host names of the API.\n"
+        "  registry.upstreams: where images are pulled from.\n"
+        "  sandbox.memory, sandbox.timeout, sandbox.network: the defaults of jobs.\n"
+        "  volumes, services: the directories and local servers that jobs may use.\n"
+        "  store.retention: how long finished runs are kept.\n"
+        "\n"
+        "Below is every key with its default. Uncomment a line to change it; every key can also be\n"
+        "given as --section.key=value. Unknown keys and bad values are errors. Sizes: k, M, G, T and\n"
+        "KiB to TiB count in 1024s, kB to TB in 1000s. Behind a value \" # \" begins a comment; quotes\n"
+        "round a value are not part of it.\n"
         "\n"
         "When this file is named agent.conf and lies in a directory named agent, as in /etc/agent, the\n"
         "files conf.d/*.conf beside it are read after it, in byte order of their names. A later file\n"

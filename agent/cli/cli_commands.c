@@ -61,13 +61,15 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .text =
                          "Problems come first, each with a code and the command that helps. "
                          "troubleshooting.md in the manual explains the codes. 'All is well' "
-                         "means that every node has answered and knows of no problem, and that no run has failed in 24 hours.\n"
+                         "means that every node has answered and knows of no problem, and that no "
+                         "run has failed in 24 hours.\n"
                          "Then come the cluster, its nodes, its jobs with their run counts, "
                          "and the latest failed runs. CAN lists notable processor features: "
                          "aes, sha, avx2, avx512, and rdt (a run's cache use and memory "
                          "bandwidth can be measured); 'agent nodes NODE' lists all features. "
-                         "Other nodes are not contacted, so a dead node causes no delay. "
-                         "Their data comes from the shared table, and KNOWN is its age.",
+                         "Other nodes are asked for their problems, so one that hangs causes a "
+                         "short delay. Their figures come from the shared table, and KNOWN is "
+                         "their age.",
                      OPTIONS(status_options),
                      .groups = TABLE,
                      EXAMPLES(status_examples) },
@@ -683,13 +685,14 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                             "nodes and metrics, and pull images. call: only start registered "
                             "jobs. submit: start, cancel and retry runs, including one-off runs "
                             "of any command. apply: create, change and delete jobs. push: push, "
-                            "pull and delete images. admin: everything, including drain, prune "
+                            "pull and delete images. secrets: set, list and delete secrets. join: "
+                            "add a node to the cluster. admin: everything, including drain, prune "
                             "and tokens. No other scope implies another: 'agent submit --wait' "
                             "needs read and submit. A token with a prefix belongs to a tenant: "
                             "it sees and uses only the jobs, secrets, volumes and images whose "
                             "names begin with the prefix, and cannot start one-off runs.\n"
-                            "Commands send the token from AGENT_TOKEN or from --token-file. It "
-                            "is never taken from the command line, where other users can see it. "
+                            "Commands send the token from AGENT_TOKEN or from --token-file, since "
+                            "other users can see a command line. "
                             "Registry clients log in with any user name and the token as the "
                             "password.",
                     OPTIONS(token_options),
@@ -758,7 +761,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .summary = "list, choose or forget what 'agent login' saved",
                       .text = "Commands take address, CA and token together from the first of "
                               "these sources: --context; AGENT_ADDR, AGENT_CA and AGENT_TOKEN if "
-                              "any of them is set; AGENT_CONTEXT; the current context; "
+                              "any of them is set; AGENT_CONTEXT; your running 'agent dev'; "
+                              "the current context; "
                               "~/.config/agent/env; for root, the node on this machine. "
                               "If --node names another address, the current "
                               "context's token is sent only if --context names that context. After "
@@ -830,7 +834,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                  EXAMPLES(ca_examples) },
     [CLI_KEYGEN] = { .name = "keygen",
                      .usage = "",
-                     .summary = "make a key for gossip",
+                     .summary = "make a random key, for gossip or as a secret",
                      .text =
                          "Prints 32 random bytes in base64, as the keygen of Serf and memberlist "
                          "does. To change the key of a running cluster, add the new one as a "
