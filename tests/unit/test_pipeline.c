@@ -131,7 +131,9 @@ TEST(a_join_is_outdated_by_any_of_its_inputs_with_or_without_their_list)
         struct run_outbox_entry e =
             run_outbox_entry_of(&b, RUN_OUTBOX_FOLLOWER, run_outbox_follower(STR("d"), 0));
         const struct run_cause cause = {
-            .step = { root_id, "a", 0, { { b.id, ulid_plus(root_id, 2) }, inputs, 0 } },
+            .step = { .root = root_id,
+                      .origin = "a",
+                      .inputs = { .runs = { b.id, ulid_plus(root_id, 2) }, .len = inputs } },
             .run = ulid_plus(root_id, 2)
         };
 
