@@ -416,8 +416,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                        .summary = "apply an earlier revision of a job again",
                        .text = "The document of REVISION (default: the one before the current "
                                "one) becomes a new revision, so a second rollback undoes the "
-                               "first. A job with \"code\" gets its earlier code back. Values of "
-                               "secrets, and tags that were moved, stay as they are now.",
+                               "first. The job gets its earlier code or image back, also if the "
+                               "tag has moved. Secrets keep their present values.",
                        OPTIONS(rollback_options),
                        .groups = TABLE,
                        .args_min = 1,

@@ -332,7 +332,8 @@ static const struct cli_example revisions_examples[] = {
 };
 
 static const struct cli_option rollback_options[] = {
-    { "force", 0, NULL, false, "also if the revision's image or one of its secrets is gone" },
+    { "force", 0, NULL, false,
+      "also if the revision's image is gone or unclear, or one of its secrets is gone" },
 };
 static const struct cli_example rollback_examples[] = {
     { "agent rollback encrypt", "undo the last change" },
