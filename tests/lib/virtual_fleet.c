@@ -45,7 +45,8 @@ enum {
 struct tracked {
     struct ulid id;
     bool accepted, has_follower, has_callback, may_be_lost;
-    bool exposed; /* a machine went without notice before the end could reach the replicas */
+    bool exposed;       /* a machine went without notice before the end could reach the replicas */
+    bool ended_offline; /* a program exits with 1 while its machine is cut off */
     uint32_t begun, followers, owners;
     uint32_t interrupted; /* attempts that outlasted the grace of a stopping node */
     uint64_t ended_us;
@@ -147,8 +148,14 @@ static bool is_loss_expected(const struct tracked *x)
     return x->may_be_lost && (x->exposed || x->interrupted != 0);
 }
 
+static bool is_failure_expected(const struct tracked *x)
+{
+    return x->may_be_lost && x->ended_offline;
+}
+
 static void count_interruption(const struct virtual_execution *x)
 {
+    track(x->run)->ended_offline |= x->host->is_offline;
     if (!x->completed && x->host == fleet.churn.host && fleet.churn.is_stop) {
         track(x->run)->interrupted++;
     }
@@ -209,7 +216,8 @@ static int on_callback(const char *webhook_id, struct str body)
     const bool succeeded = str_eqs(type, "agent.run.succeeded");
     (void)snprintf(end, sizeof end, "%s at %.*s", webhook_id, STR_ARG(time));
     log_debug("the receiver hears %.*s: %s", STR_ARG(type), end);
-    virtual_check(succeeded || (str_eqs(type, "agent.run.lost") && is_loss_expected(x)),
+    virtual_check(succeeded || (str_eqs(type, "agent.run.lost") && is_loss_expected(x)) ||
+                      (str_eqs(type, "agent.run.failed") && is_failure_expected(x)),
                   "the receiver hears %.*s of run %s", STR_ARG(type), name_of(x));
     if (succeeded && x->end[0] == '\0') {
         memcpy(x->end, end, sizeof end);
@@ -844,7 +852,8 @@ static void on_record(void *arg, int status, const struct run *run, bool own)
         fleet.why = "has not ended";
         return;
     }
-    const bool is_lost = run->state == RUN_LOST && is_loss_expected(x);
+    const bool is_lost = (run->state == RUN_LOST && is_loss_expected(x)) ||
+                         (run->state == RUN_FAILED && is_failure_expected(x));
     virtual_check(run->state == RUN_SUCCEEDED || is_lost, "run %s ended as %s: %s", name_of(x),
                   run_state_name((enum run_state)run->state), run->detail);
     if (is_lost && x->success_at != NULL) {
