@@ -65,7 +65,7 @@ def test_a_restart_is_no_leave(make_cluster):
 def test_the_recipe_for_checkpoints(make_node, paste, tmp_path):  # noqa: F811
     if not ids_are_mapped(tmp_path):
         pytest.skip(f"the file system of {tmp_path} maps no ids")
-    conf, lines = blocks("packaging/manual/recipes.md", "## A long run", "## A file lands")
+    conf, lines = blocks("packaging/manual/recipes.md", "## A long run", "## Recipes for")
     volume = directory(tmp_path / "srv/checkpoints")
     (tmp_path / "agent.conf").write_text(conf.replace("/srv", f"{tmp_path}/srv") + "\n")
     node = with_the_readmes_image(
