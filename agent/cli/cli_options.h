@@ -60,12 +60,15 @@ static const struct cli_option submit_options[] = {
     { "idempotency-key", 0, "KEY", false,
       "create only one run, however often the command is repeated with this KEY" },
     { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
-    { "env", 'e', "KEY=VALUE", true, "an environment variable" },
+    { "env", 'e', "KEY[=VALUE]", true,
+      "an environment variable; without a value, yours if it is set" },
     LIMITS(LIMIT_OPTION, NO_OPTION) /* an option for each limit in common/limits.h */
     { "no-init", 0, NULL, false, "image: its program is process 1, instead of the agent's init" },
     { "egress", 0, "RULE", true,
       "image: with network nat, a destination that the run may reach: example.org:443" },
-    { "retries", 0, "N", false, "image: how many times a failed run is retried; 0: never" },
+    { "retries", 0, "N", false,
+      "image: how many times a failed run is retried; 0: never (a step's default); auto: only "
+      "after a lost node, a lack of memory or the like" },
     { "retry-delay", 0, "TIME", false, "image: delay before the first retry" },
     { "label", 'l', "KEY=VALUE", true, "a label" },
     { "require", 0, "WHAT", true, "a capability or label=value that the node must have" },

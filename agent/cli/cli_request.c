@@ -239,12 +239,18 @@ static int write_retries(struct json_w *w, const struct cli_args *a, struct err 
 {
     const char *max = cli_args_value(a, "retries");
     const char *delay = cli_args_value(a, "retry-delay");
+    if (max == NULL && delay != NULL) {
+        return err_say(e, -EINVAL, "'--retry-delay' needs '--retries' beside it");
+    }
+    if (max == NULL && cli_args_has(a, "step")) {
+        max =
+            "0"; /* a second attempt would find the files of the first, and might append to them */
+    }
     if (max == NULL) {
-        return delay == NULL ? 0
-                             : err_say(e, -EINVAL, "'--retry-delay' needs '--retries' beside it");
+        return 0;
     }
     json_kv_obj(w, "retries");
-    int rc = write_number(w, "max", "retries", max, e);
+    int rc = strcmp(max, "auto") == 0 ? 0 : write_number(w, "max", "retries", max, e);
     if (rc != 0) {
         return rc;
     }

@@ -75,8 +75,7 @@ void capacity_request_of(const struct run *run, const struct job *job,
 /* Would the run come to harm among many that were all taken for lighter than they are? */
 static bool needs_caution(const struct run *run, const struct route_request *req)
 {
-    /* A step's runs differ in their arguments, and a second attempt finds the first one's files. */
-    if (run->policy.retries_asked_max == 0 || run->step[0] != '\0') {
+    if (run->policy.retries_asked_max == 0) {
         return true;
     }
     /* The job's earlier runs may have found in the page cache what this run has to read. */

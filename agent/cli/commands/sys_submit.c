@@ -2,6 +2,7 @@
  */
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -463,6 +464,50 @@ static int await_result(struct cli_ctx *ctx, const char *id, struct json_doc **r
     return CLI_EXIT_OK;
 }
 
+/* Returns the environment's entry KEY=VALUE for this key, or NULL. */
+static const char *find_variable(const char *key)
+{
+    const size_t len = strlen(key);
+
+    for (char **entry = environ; *entry != NULL; entry++) {
+        if (strncmp(*entry, key, len) == 0 && (*entry)[len] == '=') {
+            return *entry;
+        }
+    }
+    return NULL;
+}
+
+/* Gives each `-e KEY` the caller's value, or drops the option if there is none. */
+static void resolve_variables(struct cli_args *a)
+{
+    size_t len = 0;
+
+    for (size_t i = 0; i < a->given_len; i++) {
+        struct cli_given given = a->given[i];
+        if (strcmp(given.option->name, "env") == 0 && strchr(given.value, '=') == NULL) {
+            given.value = find_variable(given.value);
+            if (given.value == NULL) {
+                continue;
+            }
+        }
+        a->given[len++] = given;
+    }
+    a->given_len = len;
+}
+
+/* Gives a step the caller's umask, as if by `-e STEP_UMASK=...`, so that its files stay private.
+ */
+static void pass_umask(struct cli_args *a)
+{
+    static const struct cli_option env = { .name = "env" };
+    static char entry[sizeof "STEP_UMASK=777"];
+    const mode_t mask = umask(0);
+
+    (void)umask(mask);
+    (void)snprintf(entry, sizeof entry, "STEP_UMASK=%03o", mask & 0777);
+    a->given[a->given_len++] = (struct cli_given){ &env, entry };
+}
+
 int cli_cmd_submit(struct cli_ctx *ctx)
 {
     struct err e;
@@ -475,6 +520,10 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     }
     if (cli_wants_progress(ctx, &shown, &e) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
+    }
+    resolve_variables(&ctx->args);
+    if (cli_args_has(&ctx->args, "step")) {
+        pass_umask(&ctx->args);
     }
     cli_progress_init(&progress, shown);
     if (cli_args_has(&ctx->args, "each") || cli_args_has(&ctx->args, "count")) {

@@ -533,6 +533,15 @@ static int job_be_nice(int nice, struct err *e)
     return rc < 0 ? err_set(e, -errno, "cannot set the run's CPU priority (nice) to %d", nice) : 0;
 }
 
+static void apply_umask(char **env)
+{
+    const char *entry = *env_find(env, "STEP_UMASK");
+
+    if (entry != NULL) {
+        umask((mode_t)strtoul(strchr(entry, '=') + 1, NULL, 8) & 0777);
+    }
+}
+
 static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
 {
     struct err e = { 0 };
@@ -562,6 +571,7 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
         job->spec.limits.core_bytes = 1;
     }
     sandbox_rlimits_apply(&job->spec.limits, job->box->limit_nproc);
+    apply_umask(env);
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     if (sandbox_extensions_start(job, env, JOB_FD_HOSTS, &e) < 0) {

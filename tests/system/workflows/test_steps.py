@@ -59,13 +59,13 @@ class Flow:
         assert code == 0, out + err
         return out
 
-    def command(self, name, *words, image=IMAGE, volume=None):
-        return ["agent", "submit", "--step", name, "--volume", volume or f"flow:{self.dir}", image,
-                "--", *words]
+    def command(self, name, *words, image=IMAGE, volume=None, options=()):
+        return ["agent", "submit", *options, "--step", name, "--volume",
+                volume or f"flow:{self.dir}", image, "--", *words]
 
-    def step(self, name, *words, **options):
-        """The record of a step that must succeed."""
-        code, _, err = self.run(self.command(name, *words, **options))
+    def step(self, name, *words, **more):
+        """The record of a step that may be repeated, and must succeed."""
+        code, _, err = self.run(self.command(name, *words, options=["--retries", "auto"], **more))
         assert code == 0, err
         return self.list_runs(name)[0]
 
@@ -121,10 +121,11 @@ def test_make_runs_its_recipes(make_flow):
     assert flow.list_profiles() == [f"@compress@{IMAGE}", f"@make@{IMAGE}"]
     flow.paste("rm a.gz; make")
     assert [len(flow.list_runs(name)) for name in ("compress", "make")] == [4, 2]
-    assert all(get_reserved_mib(flow.list_runs(name)[0]) < 100 for name in ("compress", "make"))
-    flow.paste(r"printf 'bad:\n> echo half > $@; exit 3\n' >> Makefile")
+    flow.paste(r"printf 'bad:\n> echo a >> $@; [ $$AGENT_ATTEMPT = 2 ] || exit 75\n' >> Makefile")
     code, _, err = flow.run(["make", "bad"])
-    assert code == 2 and "Error 3" in err and not (flow.dir / "bad").exists()
+    assert code == 2 and "Error 75" in err and not (flow.dir / "bad").exists()
+    flow.paste(r"printf 'export A = 1  2\nB = 3\nsay:\n> echo \"$$A,$$B,$$C\"\n' >> Makefile")
+    assert flow.paste("make -s say C=4") == "1  2,,4\n"
 
 
 def test_a_step_is_a_command_in_the_callers_directory(make_flow):
@@ -140,6 +141,9 @@ def test_a_step_is_a_command_in_the_callers_directory(make_flow):
     os.close(write_end)
     assert (flow.dir / "a b/d/f").stat().st_uid == USER
     flow.paste("rm -r 'a b'")
+    for mask, mode in ("077", 0o600), ("002", 0o664):
+        flow.paste(f"umask {mask}; {shlex.join(flow.command('s', 'touch', mask))}")
+        assert (flow.dir / mask).stat().st_mode & 0o777 == mode
     assert "step" in flow.node.cli("inspect", "last").stdout.decode()
 
     urls = [f"https://example.org/samples/{i:020}.bam" for i in range(3996)]
@@ -274,18 +278,17 @@ def test_parallel_steps_of_one_name_take_turns(make_flow):
     assert count_most_at_once(flow.list_runs("busy")) == 1
 
 
-@pytest.mark.parametrize("options", [[], ["--retries", "0"]])
-def test_large_runs_of_a_step_that_was_small_are_not_killed(make_flow, options):
+@pytest.mark.parametrize("delay", [0, 5])
+def test_large_runs_of_a_step_that_was_small_are_not_killed(make_flow, delay):
     with only_processors(1):
         flow = make_flow(node__memory="400MiB", sandbox__memory="128MiB")
 
     def run_step(script):
-        command = flow.command("grows", "sh", "-c", script)
-        return flow.run(command[:2] + options + command[2:])[0]
+        return flow.run(flow.command("grows", "sh", "-c", script))[0]
     assert [run_step("sleep 1.1") for _ in range(2)] == [0, 0]
-    large = "dd if=/dev/zero bs=120M count=1 | { head -c 1 >/dev/null; sleep 1.2; }; true"
+    large = "dd if=/dev/zero bs=120M count=1 | { head -c 1 >/dev/null; sleep 3.5; }; true"
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
-        assert list(pool.map(run_step, [large] * 4)) == [0] * 4
+        assert list(pool.map(run_step, [f"sleep {delay}; {large}"] * 4)) == [0] * 4
     assert [r["attempt"] for r in flow.list_runs("grows")] == [1] * 6
 
 
