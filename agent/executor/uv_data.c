@@ -227,13 +227,16 @@ bool attempt_remove_full_cache(struct attempt *a, struct sandbox_cache_fill full
         return false;
     }
     const struct needs_mount *cache = &needs->mounts[fullest.mount];
+    const bool has_filled_default = r->reason == RUN_REASON_EXIT && fullest.percent == 100 &&
+                                    cache->cache_bytes == NEEDS_CACHE_DEFAULT;
     /* As on a disk that nobody declared, the program may have ignored a failed write. */
-    const bool may_be_cut = r->reason == RUN_REASON_EXIT && r->exit_code == 0 &&
-                            fullest.percent == 100 && cache->cache_bytes == NEEDS_CACHE_DEFAULT;
-    if (may_be_cut) {
+    const bool may_be_cut = has_filled_default && r->exit_code == 0;
+    const bool may_fit_empty_cache = has_filled_default && r->usage.caches != RUN_CACHES_MADE &&
+                                     a->run.policy.retries_asked_max != 0;
+    if (may_be_cut || may_fit_empty_cache) {
         r->reason = RUN_REASON_QUOTA;
         r->exit_code = -1;
-        r->uncharged = r->usage.caches != RUN_CACHES_MADE; /* an empty cache may be enough */
+        r->uncharged = may_fit_empty_cache;
     } else if (!has_failed) {
         return false;
     }

@@ -59,8 +59,8 @@ def test_a_cache_is_a_hard_limit_and_its_users_own(shared_node, image):
 
 
 def test_no_run_succeeds_on_a_full_cache_that_nobody_sized(shared_node, image):
-    def keep(name, mib):
-        script = (f"[ -e /c/{name} ] || {{ fallocate -l {mib - 20}M /c/{name}; "
+    def keep(name, mib, first="true"):
+        script = (f"{first}; [ -e /c/{name} ] || {{ fallocate -l {mib - 20}M /c/{name}; "
                   f"head -c 20971520 /dev/zero >> /c/{name}; }}; stat -c %s /c/{name}")
         r = ran(shared_node, script, "unsized", mounts=[{"cache": "kept", "at": "/c"}])
         assert r["state"] == "failed" or int(r["said"]) == mib << 20, r
@@ -68,6 +68,8 @@ def test_no_run_succeeds_on_a_full_cache_that_nobody_sized(shared_node, image):
     assert keep("large", 1040) == ("failed", 1, "made")
     assert keep("first", 1000) == ("succeeded", 1, "made")
     assert keep("second", 40) == ("succeeded", 2, "made")
+    assert keep("third", 960) == ("succeeded", 1, "found")
+    assert keep("checked", 40, "set -e") == ("succeeded", 2, "made")
 
 
 @pytest.mark.parametrize("kill", [None, faults.kill_all_but_sandboxes])
