@@ -418,6 +418,7 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
         .door = in->run->debug != RUN_DEBUG_NONE ? SANDBOX_DOOR_TERMINAL : SANDBOX_NO_DOOR,
         .pty = in->run->debug == RUN_DEBUG_TERMINAL,
         .process_one = process_one(in, &ret->argv),
+        .has_no_retry = in->run->policy.retries_asked_max == 0,
     };
     limits_make(in, &ret->spec.limits);
     spec_data_make(in, &ret->spec);

@@ -159,6 +159,7 @@ struct sandbox_spec {
     /* init ends the sandbox when its disk is full. A worker outlives its runs, so a file that was
      * cut at its start or between runs would spoil all later ones. */
     bool guards_disk;
+    bool has_no_retry; /* when the node lacks memory, other runs are killed first */
     bool pty; /* SANDBOX_DOOR_TERMINAL: the job gets a pseudo-terminal instead of three pipes */
     /* TCP ports of the sandbox's 127.0.0.1. The agent gets a listening socket for each. */
     uint16_t ports[SANDBOX_PORTS_MAX];

@@ -252,6 +252,7 @@ struct sandbox_state {
      * 1. pids_known is false if the counter was not read, as by release 0.2.0. */
     uint32_t pids_refused;
     bool pids_known;
+    bool has_no_retry;     /* as in the spec */
     uint32_t reserved_mib; /* memory reservation of a run that may grow; 0: its limit is fixed */
     struct telemetry_reading base;
     uint32_t layers_len;

@@ -125,8 +125,8 @@ size_t sandbox_state_encode(const struct sandbox_state *s, uint8_t dst[STATE_MAX
         s->setup_us,
         s->kind,
         (s->peak_was_reset ? 1u : 0u) | (s->nat ? 2u : 0u) | (s->pids_known ? 4u : 0u) |
-            (uint64_t)s->cache << 8 | (uint64_t)(s->pids_refused & STATE_REFUSED_MAX) << 10 |
-            (uint64_t)s->rdt_group << 32,
+            (s->has_no_retry ? 8u : 0u) | (uint64_t)s->cache << 8 |
+            (uint64_t)(s->pids_refused & STATE_REFUSED_MAX) << 10 | (uint64_t)s->rdt_group << 32,
         s->layers_len,
     };
     size_t at = 0;
@@ -170,6 +170,7 @@ int sandbox_state_decode(const void *p, size_t n, struct sandbox_state *ret)
     s.peak_was_reset = (flags & 1) != 0;
     s.nat = (flags & 2) != 0;
     s.pids_known = (flags & 4) != 0;
+    s.has_no_retry = (flags & 8) != 0;
     s.cache = (enum sandbox_cache_class)(flags >> 8 & 3);
     s.pids_refused = (uint32_t)(flags >> 10 & STATE_REFUSED_MAX);
     s.rdt_group = (uint32_t)(flags >> 32);

@@ -35,8 +35,9 @@ enum {
     SPEC_PTY = 16384,
     SPEC_TENANT = 65536, /* eight bits: this times tenant_len */
     SPEC_GUARD = 1 << 24,
-    SPEC_KNOWN =
-        SPEC_GUARD | (2 * SPEC_GROWS - 1) | SPEC_LINKS | SPEC_PORTS | SPEC_PTY | 255 * SPEC_TENANT,
+    SPEC_NO_RETRY = 1 << 25,
+    SPEC_KNOWN = SPEC_NO_RETRY | SPEC_GUARD | (2 * SPEC_GROWS - 1) | SPEC_LINKS | SPEC_PORTS |
+                 SPEC_PTY | 255 * SPEC_TENANT,
 };
 
 static const char *text_of(const char *s)
@@ -340,7 +341,8 @@ static uint32_t flags_of(const struct sandbox_spec *s)
            (s->limits.memory_learned ? SPEC_GROWS : 0u) | (has_data(s) ? SPEC_DATA : 0u) |
            (s->secret_links_len != 0 ? SPEC_LINKS : 0u) | (s->ports_len != 0 ? SPEC_PORTS : 0u) |
            (s->pty ? SPEC_PTY : 0u) | SPEC_DOOR * (unsigned)s->door |
-           SPEC_TENANT * (unsigned)s->tenant_len | (s->guards_disk ? SPEC_GUARD : 0u);
+           SPEC_TENANT * (unsigned)s->tenant_len | (s->guards_disk ? SPEC_GUARD : 0u) |
+           (s->has_no_retry ? SPEC_NO_RETRY : 0u);
 }
 
 int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct err *e)
@@ -567,6 +569,7 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     s.process_one = (flags & SPEC_PROCESS_ONE) != 0;
     s.tenant_len = (uint8_t)(flags / SPEC_TENANT);
     s.guards_disk = (flags & SPEC_GUARD) != 0;
+    s.has_no_retry = (flags & SPEC_NO_RETRY) != 0;
     s.pty = (flags & SPEC_PTY) != 0;
     get_limits(&c, words, &s.limits);
     s.limits.isolate = (flags & SPEC_ISOLATE) != 0;

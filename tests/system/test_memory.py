@@ -174,6 +174,20 @@ def test_the_run_furthest_above_its_reservation_is_killed(small, restart):
     assert node.http("GET", "/v1/profiles/far").json()["memory"]["oom_kills"] == 1
 
 
+@pytest.mark.parametrize("restart", [None, faults.kill_launcher])
+def test_a_run_that_cannot_be_repeated_is_killed_last(small, restart):
+    node = small()
+    once = start(node, holds(300), "once", **ONCE)
+    await_pauses([node], 1)
+    if restart:
+        worker_jobs.restart(node, restart)
+    other = start(node, f"[ $AGENT_ATTEMPT = 2 ] || {{ {holds(150)}; }}", "other")
+    wait_until("a run is killed", lambda: node.run(other)["attempt"] == 2
+               or node.run(once)["state"] == "failed")
+    go_on([node])
+    assert [end_of(node.wait_run(r)) for r in (once, other)] == [("succeeded", 1), ("succeeded", 2)]
+
+
 def test_an_idle_worker_makes_room_for_a_run_that_grows(small):
     node = small()
     job = worker_jobs.Job(node, memory=None)

@@ -238,7 +238,8 @@ void sandbox_memory_kill(struct slot *s)
 }
 
 /* If all runs together use more than compute_room(), kills the one that is furthest above its
- * memory reservation. The memory of killed or ended runs counts as free. */
+ * memory reservation, and one that allows no retry last. The memory of killed or ended runs counts
+ * as free. */
 static void make_room(struct launcher *l)
 {
     struct slot *victim = NULL;
@@ -253,7 +254,11 @@ static void make_room(struct launcher *l)
         const uint64_t used = group_use(l, memory_group(s->dirs.fd), 0);
         const uint64_t reserved = (uint64_t)s->file.reserved_mib << MIB_SHIFT;
         sum += used;
-        if (reserved != 0 && s->init.fd >= 0 && used > reserved + furthest) {
+        if (reserved == 0 || s->init.fd < 0 || used <= reserved) {
+            continue;
+        }
+        const bool is_alike = victim == NULL || victim->file.has_no_retry == s->file.has_no_retry;
+        if (is_alike ? used - reserved > furthest : victim->file.has_no_retry) {
             furthest = used - reserved;
             victim = s;
         }

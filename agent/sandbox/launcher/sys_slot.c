@@ -323,6 +323,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
     }
     sandbox_nat_base(s);
     s->file.cache = o->spec->limits.cache;
+    s->file.has_no_retry = o->spec->has_no_retry;
     sandbox_memory_begin(s, &o->spec->limits);
     s->file.kind = from == SLOT_READY ? SLOT_KIND_WARM : SLOT_KIND_CACHED;
     rc = slot_give(s, o, from);
