@@ -84,6 +84,9 @@ bool executor_has_strays(const struct node *n);
 /* Among the attempts of jobs with this prefix, kills the one that has grown furthest above its
  * memory limit. Does nothing while the previous victim is still ending. */
 void executor_kill_grown(struct node *n, const char *prefix);
+enum { EXECUTOR_PATIENCE_US = 60 * 1000 * 1000 }; /* after which a learned memory may give way */
+/* Does the node have attempts, and do they use next to none of its processors and memory? */
+bool executor_is_idle(const struct node *n);
 /* Starts an attempt that already has its reservation. The payload is copied; it is empty if the
  * payload is a file in spool/. */
 void executor_begin(struct node *n, const struct run *run, struct doc *doc, struct str payload);

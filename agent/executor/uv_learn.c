@@ -359,6 +359,21 @@ bool learn_forget_memory(const struct node *n, struct run_limits *l)
     return true;
 }
 
+bool learn_is_usually_small(const struct node *n, const struct run *run)
+{
+    const struct route_size_ask ask = learn_ask(n, NULL, false);
+    AUTO_MEM struct route_totals *known = mem_zalloc(sizeof *known);
+    char name[ROUTE_JOB_CAP];
+    struct route_size size;
+
+    if (!route_learn_totals(learn_model(n), learn_name(run, true, name), learn_variant(run),
+                            known)) {
+        return false;
+    }
+    route_size_decide(known, &ask, &size);
+    return !size.by_size && size.p50_bytes <= ask.first_bytes;
+}
+
 void learn_size_disk(const struct node *n, struct run *run, uint64_t bytes)
 {
     struct run_limits *l = &run->limits;

@@ -20,6 +20,8 @@ void learn_set_cluster(struct node *n, size_t nodes, uint64_t largest_bytes);
 void learn_size(struct node *n, struct run *run);
 /* Lowers a learned memory to what a run gets without a profile. Returns true if it was higher. */
 bool learn_forget_memory(const struct node *n, struct run_limits *l);
+/* Would a first run's memory have been enough for most runs of this run's job? */
+bool learn_is_usually_small(const struct node *n, const struct run *run);
 /* Lets a run whose disk nobody declared ask for a real disk of at least this size. */
 void learn_size_disk(const struct node *n, struct run *run, uint64_t bytes);
 /* Sizes the first attempt of a job's run anew, by what is known now. Returns true if that

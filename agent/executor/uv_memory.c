@@ -7,6 +7,7 @@
 
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "common/sys/sys.h"
 
 enum {
     FOLLOW_MS = 100,
@@ -103,6 +104,31 @@ void executor_memory_publish(struct node *n)
     }
 }
 
+/* On an idle node an attempt may be waiting for a queued run, as the reader of a FIFO does for its
+ * writer. So it then holds only as much as one of a new job. */
+static void update_holds(struct node *n)
+{
+    const uint64_t first = n->settings.sandbox.memory;
+    bool is_checked = false;
+    bool is_idle = false;
+
+    LIST_EACH (pos, &n->executor->attempts) {
+        const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (a->stage != ATTEMPT_RUNNING) {
+            continue;
+        }
+        const uint64_t held = attempt_memory_held(a);
+        const bool may_yield = a->run.limits.memory_learned && held > first &&
+                               sys_mono_us() >= a->started_us + EXECUTOR_PATIENCE_US;
+        if (may_yield && !is_checked) {
+            is_idle = executor_is_idle(n);
+            is_checked = true;
+        }
+        capacity_set_memory(n->executor->capacity, a->run.id, a->run.attempt,
+                            may_yield && is_idle ? first : held);
+    }
+}
+
 static void on_timer(void *arg)
 {
     struct executor *x = arg;
@@ -116,10 +142,8 @@ static void on_timer(void *arg)
         if (a->stage == ATTEMPT_RUNNING && a->invocation == NULL) {
             executor_memory_read(n, &a->fds, capacity_reserve_of(&a->run.limits), &a->memory);
         }
-        if (a->stage == ATTEMPT_RUNNING) {
-            capacity_set_memory(x->capacity, a->run.id, a->run.attempt, attempt_memory_held(a));
-        }
     }
+    update_holds(n);
     if (idle != x->memory.idle_bytes) {
         x->memory.idle_bytes = idle;
         executor_memory_publish(n);
@@ -140,6 +164,28 @@ void executor_memory_follow(struct node *n)
         scope_timer_start(&n->scope, &n->executor->memory.timer, FOLLOW_MS, FOLLOW_MS, on_timer,
                           n->executor);
     }
+}
+
+bool executor_is_idle(const struct node *n)
+{
+    enum { IDLE_MILLI = 20, IDLE_PART = 16 };
+    const struct capacity *capacity = n->executor->capacity;
+    uint64_t used = 0;
+
+    if (list_empty(&n->executor->attempts) || capacity_get_busy_milli(capacity) > IDLE_MILLI) {
+        return false;
+    }
+    LIST_EACH (pos, &n->executor->attempts) {
+        const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        struct telemetry_reading r = { .has = 0 };
+        if (a->stage != ATTEMPT_RUNNING || a->invocation != NULL) {
+            return false;
+        }
+        telemetry_read_memory(&a->fds, false, &r);
+        telemetry_read_memory(&a->fds, true, &r);
+        used += telemetry_memory_used(&r);
+    }
+    return used < capacity_size_of(capacity)->memory_bytes / IDLE_PART;
 }
 
 /* ---- quotas ---- */

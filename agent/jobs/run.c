@@ -373,6 +373,15 @@ int64_t run_waits_since(const struct run *r)
     return r->queued_us != 0 && r->scheduled_us > r->queued_us ? r->scheduled_us : r->queued_us;
 }
 
+bool run_is_queue_timeout_near(const struct run *r, int64_t now_us)
+{
+    enum { NEAR_MS = 10000 };
+    const int64_t timeout_ms = (int64_t)r->policy.queue_timeout_ms;
+    const int64_t left_ms = timeout_ms - (now_us - run_waits_since(r)) / 1000;
+
+    return timeout_ms != 0 && r->queued_us != 0 && left_ms < NEAR_MS && left_ms < timeout_ms / 2;
+}
+
 bool run_queue_us(const struct run *r, uint64_t *ret)
 {
     return run_between(run_waits_since(r), r->placed_us, ret);

@@ -663,6 +663,8 @@ bool run_is_put_off(const struct run *r);
 /* Returns when the run began, or will begin, to wait for capacity. A requested delay does not count
  * as waiting. */
 int64_t run_waits_since(const struct run *r);
+/* Has the queued run only its last seconds left before its queue_timeout? */
+bool run_is_queue_timeout_near(const struct run *r, int64_t now_us);
 
 /* Durations of a run's phases. Each returns false until the phase is complete. A duration is never
  * negative, even if the wall clock was set back. */

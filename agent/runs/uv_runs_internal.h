@@ -130,9 +130,7 @@ const char *runs_find_fitting_absent_node(const struct node *n,
 /* The same for a pool. A pool that can grow is preferred. */
 const char *runs_find_fitting_pool(const struct node *n, const struct route_request *request);
 bool runs_could_absent_machine_take(const struct node *n, const struct route_request *request);
-/* Should a run that no live node can take with its learned memory wait for a larger machine? */
-bool runs_should_await_larger_machine(const struct node *n, const struct run *run,
-                                      const struct route_request *request);
+bool runs_can_fitting_pool_grow(const struct node *n, const struct route_request *request);
 /* For a run that nothing fits. If it requires a remembered pool, writes what that pool's machine
  * lacks, in ERR_TEXT_MAX bytes, and returns true. */
 bool runs_explain_unfit_pool(const struct node *n, const struct route_request *request, char *why);

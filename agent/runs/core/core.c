@@ -236,24 +236,30 @@ bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request 
     return decision.possible;
 }
 
-bool runs_core_lacks_only_memory(struct runs_core *c, const struct route_request *request,
-                                 uint64_t memory_bytes)
+enum runs_memory runs_core_judge_memory(struct runs_core *c, const struct run *run,
+                                        const struct route_request *request, uint64_t least_bytes)
 {
     const struct runs_image anywhere = { .warm = true, .here = true };
     const struct rng before = c->rng;
     struct route_request smaller = *request;
-    const size_t len = describe_candidates(c, NULL, &smaller, &anywhere);
+    const size_t len = describe_candidates(c, run, &smaller, &anywhere);
+    bool fits = false;
     bool fits_smaller = false;
 
     c->rng = before;
-    smaller.memory_bytes = smaller.memory_limit_bytes = memory_bytes;
+    smaller.memory_bytes = smaller.memory_limit_bytes = least_bytes;
     for (size_t i = 0; i < len; i++) {
-        if (route_could_take(request, &c->candidates[i])) {
-            return false;
+        const struct route_candidate *at = &c->candidates[i];
+        if (route_could_take(request, at) && request->memory_bytes <= at->memory_free_bytes) {
+            return RUNS_MEMORY_NO_OBSTACLE;
         }
-        fits_smaller = fits_smaller || route_could_take(&smaller, &c->candidates[i]);
+        fits = fits || route_could_take(request, at);
+        fits_smaller = fits_smaller || route_could_take(&smaller, at);
     }
-    return fits_smaller;
+    if (fits) {
+        return RUNS_MEMORY_HELD;
+    }
+    return fits_smaller ? RUNS_MEMORY_TOO_LARGE : RUNS_MEMORY_NO_OBSTACLE;
 }
 
 static void explain_unmet_requirement(struct str requirement, struct err *e)

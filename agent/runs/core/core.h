@@ -190,9 +190,14 @@ bool runs_core_is_peer_discovery_done(const struct runs_core *c, uint64_t now_ms
  * verdict ROUTE_NO_VOLUME or ROUTE_NO_DEVICE; a true result has these verdicts in no other case. */
 bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request *request,
                                 struct route_verdict *verdict);
-/* Could no live node ever take the request, but some with only this much memory? */
-bool runs_core_lacks_only_memory(struct runs_core *c, const struct route_request *request,
-                                 uint64_t memory_bytes);
+enum runs_memory {
+    RUNS_MEMORY_NO_OBSTACLE, /* it is free on a node, or the run fits no node for another reason */
+    RUNS_MEMORY_HELD,        /* other runs hold it on every node that could take the run */
+    RUNS_MEMORY_TOO_LARGE,   /* live nodes could take the run only with least_bytes */
+};
+/* Says whether the request's memory keeps the run from starting. */
+enum runs_memory runs_core_judge_memory(struct runs_core *c, const struct run *run,
+                                        const struct route_request *request, uint64_t least_bytes);
 
 /* Writes a sentence into dst[ERR_TEXT_MAX] that says why no node can take the run, based on this
  * node's verdict. */

@@ -6,7 +6,6 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/pools/uv_pools_internal.h"
 #include "common/mem.h"
-#include "common/sys/sys.h"
 
 static bool do_saved_capabilities_fit(const struct node *n, const struct route_request *request,
                                       const char *name)
@@ -90,18 +89,11 @@ bool runs_could_absent_machine_take(const struct node *n, const struct route_req
            runs_find_fitting_absent_node(n, request) != NULL;
 }
 
-bool runs_should_await_larger_machine(const struct node *n, const struct run *run,
-                                      const struct route_request *request)
+bool runs_can_fitting_pool_grow(const struct node *n, const struct route_request *request)
 {
-    enum { RESTART_US = 60 * 1000 * 1000 };
     const char *pool = runs_find_fitting_pool(n, request);
 
-    if (job_core_has_outgrown(get_run_queue(n), run->id) ||
-        (pool != NULL && can_pool_grow(n, runs_pools_find(n, str_of(pool))))) {
-        return true;
-    }
-    return sys_wall_us() - run_waits_since(run) < RESTART_US &&
-           runs_find_fitting_absent_node(n, request) != NULL;
+    return pool != NULL && can_pool_grow(n, runs_pools_find(n, str_of(pool)));
 }
 
 bool runs_explain_unfit_pool(const struct node *n, const struct route_request *request, char *why)

@@ -242,20 +242,58 @@ void runs_make_route_request(struct node *n, const struct run *run, const struct
     supply_programs_request(n, run, job, ret);
 }
 
-/* A learned memory is a guess. If only absent machines have that much, the run starts as one of a
- * new job does, and may grow. Returns true if its limits have changed. */
+static bool has_other_active_run(const struct node *n, const struct run *run)
+{
+    struct run other;
+
+    for (const void *pos = NULL; job_core_each_active(get_run_queue(n), run->job, &pos, &other);) {
+        if (!ulid_eq(other.id, run->id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Should the run stop waiting for its learned memory, of which it may need only first_bytes? */
+static bool should_forgo_learned_memory(struct node *n, const struct run *run,
+                                        const struct route_request *request, uint64_t first_bytes)
+{
+    const enum runs_memory memory =
+        runs_core_judge_memory(n->runs->core, run, request, first_bytes);
+    const bool has_waited = sys_wall_us() - run_waits_since(run) >= EXECUTOR_PATIENCE_US;
+
+    if (memory == RUNS_MEMORY_NO_OBSTACLE) {
+        return false;
+    }
+    if (run_is_queue_timeout_near(run, sys_wall_us())) {
+        return true;
+    }
+    const bool is_worth_trying =
+        run->policy.retries_asked_max != 0 && learn_is_usually_small(n, run);
+    if (memory == RUNS_MEMORY_TOO_LARGE) {
+        return !runs_can_fitting_pool_grow(n, request) &&
+               (has_waited || is_worth_trying || runs_find_fitting_absent_node(n, request) == NULL);
+    }
+    /* Idle runs may be waiting for this one, as the writer of a FIFO does for its reader. */
+    const struct route_candidate self = capacity_candidate_for(executor_capacity(n), NULL, request);
+    return has_waited && ((is_worth_trying && !has_other_active_run(n, run)) ||
+                          (route_could_take(request, &self) && executor_is_idle(n)));
+}
+
+/* A learned memory is a guess. A run that should not wait for it starts as one of a new job does,
+ * and may grow. Returns true if its limits have changed. */
 static bool fit_learned_memory(struct runs_placing *p)
 {
     struct str texts[CAPACITY_TEXTS_MAX];
     struct run_limits smaller = p->run.limits;
     struct route_request request;
 
-    if (!learn_forget_memory(p->node, &smaller)) {
+    if (!learn_forget_memory(p->node, &smaller) ||
+        job_core_has_outgrown(get_run_queue(p->node), p->run.id)) {
         return false;
     }
     runs_make_route_request(p->node, &p->run, p->doc->job, texts, &request);
-    if (!runs_core_lacks_only_memory(p->node->runs->core, &request, smaller.memory_bytes) ||
-        runs_should_await_larger_machine(p->node, &p->run, &request)) {
+    if (!should_forgo_learned_memory(p->node, &p->run, &request, smaller.memory_bytes)) {
         return false;
     }
     p->run.limits = smaller;

@@ -1,11 +1,11 @@
-"""Memory that a job has learned on a large node keeps none of its runs from a small one."""
+"""The memory that a job has learned strands no run that would start without it."""
 import contextlib
 
 import pytest
 
 from cluster import Cluster
 from conftest import wait_until
-from faults import put_job, shell, trigger
+from faults import PAUSE, put_job, shell, trigger
 
 TAKES = "dd if=/dev/zero of=/dev/null bs=$(cat)M count=1 iflag=fullblock"
 
@@ -38,3 +38,60 @@ def test_only_a_run_that_needs_the_missing_node_waits_for_it(cluster):
     cluster["large"].start()
     ended = small.wait_run(large, 60)
     assert (ended["state"], ended["node"]) == ("succeeded", "large")
+
+
+def teach(node, job, sizes, **fields):
+    put_job(node, job, shell(TAKES, **fields))
+    for mib in sizes:
+        assert node.wait_run(trigger(node, job, b"%d" % mib))["state"] == "succeeded"
+
+
+def occupy(node, script):
+    """Starts a run beside which a first run fits, and no run that has learned 200 MiB."""
+    put_job(node, "neighbour", shell(script, memory="250MiB"))
+    run = trigger(node, "neighbour")
+    wait_until("the neighbour runs", lambda: node.run(run)["state"] == "running")
+
+
+@pytest.fixture
+def node(node_with_image):
+    return node_with_image(node__memory="400MiB", sandbox__memory="32MiB")
+
+
+HOLDS = f"dd if=/dev/zero bs=240M count=1 | {{ head -c 1 >/dev/null; {PAUSE}; }}"
+
+
+@pytest.mark.fast_clock
+def test_a_job_that_is_usually_small_passes_a_long_neighbour(node):
+    teach(node, "large", [200])
+    teach(node, "mixed", [200, 1, 1, 1])
+    teach(node, "once", [200, 1, 1, 1], retries={"max": 0})
+    occupy(node, HOLDS)
+    waiting = [trigger(node, job, b"200") for job in ("large", "once")]
+    assert node.wait_run(trigger(node, "mixed", b"1"), 80)["state"] == "succeeded"
+    assert [(r["state"], r["attempt"]) for r in map(node.run, waiting)] == [("queued", 1)] * 2
+
+
+@pytest.mark.fast_clock
+def test_no_run_waits_for_learned_memory_on_an_idle_node(node):
+    """The neighbour may wait for that run, as the writer of a FIFO does."""
+    teach(node, "once", [200], retries={"max": 0})
+    occupy(node, PAUSE)
+    assert node.wait_run(trigger(node, "once", b"1"), 80)["state"] == "succeeded"
+
+
+def test_no_run_misses_its_queue_timeout_for_learned_memory(node):
+    teach(node, "large", [200], queue_timeout="30s")
+    occupy(node, HOLDS)
+    assert node.wait_run(trigger(node, "large", b"1"), 60)["state"] == "succeeded"
+
+
+@pytest.mark.fast_clock
+def test_an_idle_run_keeps_no_other_from_its_learned_memory(node):
+    put_job(node, "reader", shell(f"n=$(cat); [ $n = 0 ] && {PAUSE}; echo $n | {{ {TAKES}; }}"))
+    assert node.wait_run(trigger(node, "reader", b"300"))["state"] == "succeeded"
+    reader = trigger(node, "reader", b"0")
+    wait_until("the reader waits", lambda: node.run(reader)["state"] == "running")
+    assert node.run(reader)["limits"]["memory_bytes"] == 400 << 20
+    put_job(node, "writer", shell("true"))
+    assert node.wait_run(trigger(node, "writer"), 80)["state"] == "succeeded"
