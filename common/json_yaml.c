@@ -226,24 +226,12 @@ static bool is_number(struct str s, bool *ret_whole)
 static bool is_based(struct str s, uint64_t *ret, int *ret_rc)
 {
     struct str body = str_slice(s, 2, SIZE_MAX);
-    uint64_t v = 0;
-    if (str_starts(s, "0x")) {
-        *ret_rc = str_hex_u64(body, ret);
-        return *ret_rc != -EINVAL;
-    }
-    if (!str_starts(s, "0o") || body.n == 0) {
+
+    if (!str_starts(s, "0x") && !str_starts(s, "0o")) {
         return false;
     }
-    *ret_rc = 0;
-    for (size_t i = 0; i < body.n; i++) {
-        if (body.p[i] < '0' || body.p[i] > '7') {
-            return false;
-        }
-        *ret_rc = v >> 60 != 0 ? -ERANGE : *ret_rc;
-        v = v << 3 | (uint64_t)(body.p[i] - '0');
-    }
-    *ret = v;
-    return true;
+    *ret_rc = s.p[1] == 'x' ? str_hex_u64(body, ret) : str_octal_u64(body, ret);
+    return *ret_rc != -EINVAL;
 }
 
 /* Rewrites a YAML number as JSON, which allows no '+' and no leading zeros, and needs digits on

@@ -245,7 +245,7 @@ int str_hex_digit(char c)
     return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
-int str_hex_u64(struct str s, uint64_t *ret)
+static int parse_digits(struct str s, int bits_a_digit, uint64_t *ret)
 {
     uint64_t v = 0;
     bool over = false;
@@ -255,17 +255,27 @@ int str_hex_u64(struct str s, uint64_t *ret)
     }
     for (size_t i = 0; i < s.n; i++) {
         int digit = str_hex_digit(s.p[i]);
-        if (digit < 0) {
+        if (digit < 0 || digit >= 1 << bits_a_digit) {
             return -EINVAL;
         }
-        over = over || v >> 60 != 0;
-        v = v << 4 | (uint64_t)digit;
+        over = over || v >> (64 - bits_a_digit) != 0;
+        v = v << bits_a_digit | (uint64_t)digit;
     }
     if (over) {
         return -ERANGE;
     }
     *ret = v;
     return 0;
+}
+
+int str_hex_u64(struct str s, uint64_t *ret)
+{
+    return parse_digits(s, 4, ret);
+}
+
+int str_octal_u64(struct str s, uint64_t *ret)
+{
+    return parse_digits(s, 3, ret);
 }
 
 enum { FRACTION_DIGITS = 6, FRACTION_ONE = 1000000 };

@@ -70,6 +70,7 @@ int str_u64(struct str s, uint64_t *ret);
 int str_u64_in(struct str s, uint64_t min, uint64_t max, uint64_t *ret);
 int str_i64(struct str s, int64_t *ret);
 int str_hex_u64(struct str s, uint64_t *ret);
+int str_octal_u64(struct str s, uint64_t *ret);
 /* "65536", "64k", "64KiB", "1.5GiB", "10M", "10MB": k, M, G, T and KiB… are 1024,
  * kB, MB, GB… 1000. */
 int str_size(struct str s, uint64_t *ret_bytes);

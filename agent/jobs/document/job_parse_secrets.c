@@ -54,16 +54,11 @@ struct str job_secret_place(const struct job *j, const char *entry)
  * mode does not let the owner read. */
 static uint16_t mode_parse(struct str text)
 {
-    unsigned mode = 0;
+    uint64_t mode;
 
     text = text.n == 4 && text.p[0] == '0' ? str_slice(text, 1, 3) : text;
-    for (size_t i = 0; i < text.n; i++) {
-        if (text.p[i] < '0' || text.p[i] > '7') {
-            return 0;
-        }
-        mode = mode * 8 + (unsigned)(text.p[i] - '0');
-    }
-    return text.n == 3 && (mode & 0400) != 0 ? (uint16_t)mode : 0;
+    return text.n == 3 && str_octal_u64(text, &mode) == 0 && (mode & 0400) != 0 ? (uint16_t)mode
+                                                                                : 0;
 }
 
 /* Returns the file mode that the document gives this secret, or 0. A secret in the home directory

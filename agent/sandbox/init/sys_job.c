@@ -536,9 +536,10 @@ static int job_be_nice(int nice, struct err *e)
 static void apply_umask(char **env)
 {
     const char *entry = *env_find(env, "STEP_UMASK");
+    uint64_t mask;
 
-    if (entry != NULL) {
-        umask((mode_t)strtoul(strchr(entry, '=') + 1, NULL, 8) & 0777);
+    if (entry != NULL && str_octal_u64(str_of(strchr(entry, '=') + 1), &mask) == 0) {
+        umask((mode_t)(mask & 0777));
     }
 }
 
