@@ -160,7 +160,8 @@ def test_a_step_is_a_command_in_the_callers_directory(make_flow):
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP, signal.SIGQUIT])
 def test_a_step_ends_with_its_tool(make_flow, number):
     flow = make_flow()
-    with flow.start(flow.command("paused", *PAUSE.split())) as p:
+    # The tests may run under nohup, and a step leaves an ignored signal ignored.
+    with flow.start(["env", "--default-signal", *flow.command("paused", *PAUSE.split())]) as p:
         wait_until("it runs", lambda: [r["state"] for r in flow.list_runs("paused")] == ["running"])
         os.killpg(p.pid, number)
         p.communicate()
