@@ -94,7 +94,7 @@ def test_wrong_command_suggests(word, meant):
     (["delete", "job"], "'agent jobs rm JOB' deletes a job"),
     (["submit", "job", "--cpus", "x"], "expected a number"),
     (["submit", "a/b:1", "--cpus", "x"], "expected a number"),
-    (["submit", "a/b:1", "--env", "x"], "KEY=VALUE"),
+    (["submit", "a/b:1", "--env", "=x"], "KEY=VALUE"),
     (["submit", "A/b:1"], "lower-case"),
     (["submit", "x", "--wait", "--detach"], "exclude"),
     (["images", "frob"], "ls, rm or prune"),
