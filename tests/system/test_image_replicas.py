@@ -39,7 +39,7 @@ def bare_cluster():
 def test_jobs_start_after_every_first_node_was_replaced(bare_cluster):
     settings = {"cluster__repair_after": "1s"}
     c = bare_cluster("old0", "old1", **settings)
-    first = c["old0"]
+    first = c["old1"]  # after the death of old0, the other node would wait as the second half
     pinned = push(first, "app:live", "pinned")
     foreign = push(first, "multi:", "foreign", document={"architecture": "s390x"})
     platforms = [({"os": "linux", "architecture": "s390x"}, foreign)]
@@ -58,15 +58,15 @@ def test_jobs_start_after_every_first_node_was_replaced(bare_cluster):
         wait_until("both nodes hold every image", lambda: all(
             holds(node, *image) for node in c for image in images), 40, 0.1)
     replicated()
-    assert not holds(c["old1"], "app", unnamed)
+    assert not holds(c["old0"], "app", unnamed)
     faults.kill_launcher(first)
-    c.nodes.pop("old0").close()
+    c.nodes.pop("old1").close()
     c.add("new0", **settings)
     replicated()
     c.add("new1", **settings)
     c.whole()
-    c["new0"].cli("leave", "old1", "--wait")
-    c.nodes.pop("old1").close()
+    c["new0"].cli("leave", "old0", "--wait")
+    c.nodes.pop("old0").close()
     assert all(holds(node, *image) for node in c for image in images)
     third = c.add("third", **settings)
     c.knows("native")
