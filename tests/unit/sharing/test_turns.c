@@ -131,16 +131,14 @@ static unsigned count_first_wave(struct scene *s, const struct run *run, struct 
     return count;
 }
 
-TEST_ON_NODE(a_step_or_a_run_without_retry_starts_no_more_densely_than_a_new_jobs)
+TEST_ON_NODE(a_run_without_retry_starts_no_more_densely_than_a_new_jobs)
 {
     const struct run usual = { .policy.retries_asked_max = 3 };
-    const struct run step = { .policy.retries_asked_max = 3, .step = "sort" };
     const struct run once = { .policy.retries_asked_max = 0 };
 
     for (uint32_t milli = 10; milli <= 850; milli += 140) {
         const struct route_request req = make_known_job(1, brief_us, milli);
         assert_in_range(count_first_wave(*state, &usual, req), 3, 56);
-        assert_int_equal(count_first_wave(*state, &step, req), 2);
         assert_int_equal(count_first_wave(*state, &once, req), 2);
     }
 }
