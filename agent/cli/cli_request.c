@@ -242,9 +242,9 @@ static int write_retries(struct json_w *w, const struct cli_args *a, struct err 
     if (max == NULL && delay != NULL) {
         return err_say(e, -EINVAL, "'--retry-delay' needs '--retries' beside it");
     }
+    /* A step's second attempt would find the files of the first, and might append to them. */
     if (max == NULL && cli_args_has(a, "step")) {
-        max =
-            "0"; /* a second attempt would find the files of the first, and might append to them */
+        max = "0";
     }
     if (max == NULL) {
         return 0;

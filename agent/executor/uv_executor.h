@@ -84,8 +84,11 @@ bool executor_has_strays(const struct node *n);
 /* Among the attempts of jobs with this prefix, kills the one that has grown furthest above its
  * memory limit. Does nothing while the previous victim is still ending. */
 void executor_kill_grown(struct node *n, const char *prefix);
-enum { EXECUTOR_PATIENCE_US = 60 * 1000 * 1000 }; /* after which a learned memory may give way */
-/* Does the node have attempts, and do they use next to none of its processors and memory? */
+/* After a run has been queued or running for this long, its learned memory reservation may be
+ * lowered to that of a run without a profile, so that queued runs can start. */
+enum { EXECUTOR_PATIENCE_US = 60 * 1000 * 1000 };
+/* Returns true if attempts are running here, but together use at most 2 % of one processor and
+ * under a sixteenth of the node's memory. */
 bool executor_is_idle(const struct node *n);
 /* Starts an attempt that already has its reservation. The payload is copied; it is empty if the
  * payload is a file in spool/. */

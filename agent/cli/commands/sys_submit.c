@@ -477,7 +477,8 @@ static const char *find_variable(const char *key)
     return NULL;
 }
 
-/* Gives each `-e KEY` the caller's value, or drops the option if there is none. */
+/* Completes each option `-e KEY` that has no value with the value of KEY in this process's
+ * environment. Removes the option if KEY is not set there. */
 static void resolve_variables(struct cli_args *a)
 {
     size_t len = 0;
@@ -495,8 +496,8 @@ static void resolve_variables(struct cli_args *a)
     a->given_len = len;
 }
 
-/* Gives a step the caller's umask, as if by `-e STEP_UMASK=...`, so that its files stay private.
- */
+/* Adds the option `-e STEP_UMASK=<the caller's umask>`. The sandbox's init applies that variable,
+ * so a step's files get the same modes as those of a local command. */
 static void pass_umask(struct cli_args *a)
 {
     static const struct cli_option env = { .name = "env" };

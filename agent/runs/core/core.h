@@ -191,8 +191,8 @@ bool runs_core_is_peer_discovery_done(const struct runs_core *c, uint64_t now_ms
 bool runs_core_can_any_node_run(struct runs_core *c, const struct route_request *request,
                                 struct route_verdict *verdict);
 enum runs_memory {
-    RUNS_MEMORY_NO_OBSTACLE, /* it is free on a node, or the run fits no node for another reason */
-    RUNS_MEMORY_HELD,        /* other runs hold it on every node that could take the run */
+    RUNS_MEMORY_NO_OBSTACLE, /* a node has the memory free, or none fits for another reason */
+    RUNS_MEMORY_HELD,        /* every node that is large enough has too little memory free */
     RUNS_MEMORY_TOO_LARGE,   /* live nodes could take the run only with least_bytes */
 };
 /* Says whether the request's memory keeps the run from starting. */

@@ -254,7 +254,8 @@ static bool has_other_active_run(const struct node *n, const struct run *run)
     return false;
 }
 
-/* Should the run stop waiting for its learned memory, of which it may need only first_bytes? */
+/* Returns true if the queued run should reserve only first_bytes, as a run without a profile does,
+ * instead of waiting for the larger reservation that was learned for it. */
 static bool should_forgo_learned_memory(struct node *n, const struct run *run,
                                         const struct route_request *request, uint64_t first_bytes)
 {
@@ -274,10 +275,16 @@ static bool should_forgo_learned_memory(struct node *n, const struct run *run,
         return !runs_can_fitting_pool_grow(n, request) &&
                (has_waited || is_worth_trying || runs_find_fitting_absent_node(n, request) == NULL);
     }
-    /* Idle runs may be waiting for this one, as the writer of a FIFO does for its reader. */
+    if (!has_waited) {
+        return false;
+    }
+    if (is_worth_trying && !has_other_active_run(n, run)) {
+        return true;
+    }
+    /* If the runs that hold this node's memory are idle, they may be blocked until the queued run
+     * starts, for example on a FIFO that it has to open. Further waiting would be a deadlock. */
     const struct route_candidate self = capacity_candidate_for(executor_capacity(n), NULL, request);
-    return has_waited && ((is_worth_trying && !has_other_active_run(n, run)) ||
-                          (route_could_take(request, &self) && executor_is_idle(n)));
+    return route_could_take(request, &self) && executor_is_idle(n);
 }
 
 /* A learned memory is a guess. A run that should not wait for it starts as one of a new job does,
