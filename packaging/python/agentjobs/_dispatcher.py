@@ -300,6 +300,7 @@ class Dispatcher:
     def _resolve_future(self, call: Call, value: Any, error: BaseException | None) -> None:
         with self._lock:
             self._free_bytes += len(call.payload)
+            call.payload = b""  # the call stays pending until its callbacks have run
             self._freed.notify_all()
         self._resolving[threading.get_ident()] = time.monotonic()
         try:

@@ -50,6 +50,11 @@ def count_queued(node):
     return len(node.http("GET", "/v1/runs?job=py&state=queued").json()["runs"])
 
 
+def count_payloads(executor):
+    with executor._dispatcher._lock:
+        return sum(bool(call.payload) for call in executor._dispatcher._pending)
+
+
 def drive_joblib(executor, items):
     import joblib
     import agentjobs.joblib  # noqa: F401
@@ -64,13 +69,22 @@ def drive_joblib(executor, items):
 def test_calls_wait_for_room_and_say_so_once(node, executor, caplog, monkeypatch, drive):
     send, pending = executor._dispatcher._send_group, []
     monkeypatch.setattr(executor._dispatcher, "_send_group",
-                        lambda: pending.append(len(executor._dispatcher._pending)) or send())
+                        lambda: pending.append(count_payloads(executor)) or send())
     with concurrent.futures.ThreadPoolExecutor() as threads, pause_job(node):
         results = threads.submit(drive, executor, [DATA] * 20)
         wait_until("the fourth call waits", lambda: "max_pending_bytes" in caplog.text)
         wait_until("three calls are runs", lambda: count_queued(node) == 3)
     assert results.result() == [len(DATA)] * 20
     assert max(pending) == 3 and caplog.text.count("max_pending_bytes") == 1
+
+
+def test_a_call_holds_no_payload_while_its_callback_runs(node, executor):
+    """Its room is free by then, and another thread may fill it."""
+    held = concurrent.futures.Future()
+    with pause_job(node):
+        executor.submit(len, DATA).add_done_callback(
+            lambda _: held.set_result(count_payloads(executor)))
+    assert held.result() == 0
 
 
 def test_a_call_beyond_the_limit_goes_alone(node, executor):
