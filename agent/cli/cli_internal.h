@@ -175,7 +175,7 @@ struct cli_args {
     /* The first of the command's own options in `rest` that no "--" precedes; empty: none. */
     struct str passed_option;
     struct str passed_long_option; /* the same without letters and --help, for an image's command */
-    struct cli_given given[CLI_GIVEN_MAX + 1]; /* + 1 for the umask of `submit --step` */
+    struct cli_given given[CLI_GIVEN_MAX + 2]; /* + 2 for the variables of `submit --step` */
     const char *pos[CLI_POS_MAX];
 };
 

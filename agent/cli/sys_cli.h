@@ -184,6 +184,8 @@ enum cli_stdin {
 /* Waits until it is known whether stdin is the payload. A filter takes its caller's input too, as
  * ssh does. Returns -EINVAL, with the cure, if stdin is ambiguous. */
 int cli_stdin_classify(bool is_filter, enum cli_stdin *ret, struct err *e);
+/* Is stdin a file, pipe or socket that is not at its end? Neither waits nor reads. */
+bool cli_stdin_may_have_data(void);
 
 /* ---- the progress line (sys_terminal.c) ---- */
 

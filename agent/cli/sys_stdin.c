@@ -133,3 +133,10 @@ int cli_stdin_classify(bool is_filter, enum cli_stdin *ret, struct err *e)
     *ret = CLI_STDIN_STREAM;
     return 0;
 }
+
+bool cli_stdin_may_have_data(void)
+{
+    struct stat st;
+
+    return fstat(STDIN_FILENO, &st) == 0 && !S_ISCHR(st.st_mode) && await_content(0) != CONTENT_END;
+}

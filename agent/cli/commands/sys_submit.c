@@ -496,9 +496,9 @@ static void resolve_variables(struct cli_args *a)
     a->given_len = len;
 }
 
-/* Adds the option `-e STEP_UMASK=<the caller's umask>`. The sandbox's init applies that variable,
- * so a step's files get the same modes as those of a local command. */
-static void pass_umask(struct cli_args *a)
+/* Adds two variables that the sandbox's init applies. With STEP_UMASK a step's files get the modes
+ * of a local command's. With STEP_STDIN a step cannot take the caller's input for an empty one. */
+static void describe_caller(struct cli_args *a)
 {
     static const struct cli_option env = { .name = "env" };
     static char entry[sizeof "STEP_UMASK=777"];
@@ -507,6 +507,9 @@ static void pass_umask(struct cli_args *a)
     (void)umask(mask);
     (void)snprintf(entry, sizeof entry, "STEP_UMASK=%03o", mask & 0777);
     a->given[a->given_len++] = (struct cli_given){ &env, entry };
+    if (!cli_args_has(a, "payload") && !cli_args_has(a, "data") && cli_stdin_may_have_data()) {
+        a->given[a->given_len++] = (struct cli_given){ &env, "STEP_STDIN=unreadable" };
+    }
 }
 
 int cli_cmd_submit(struct cli_ctx *ctx)
@@ -524,7 +527,7 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     }
     resolve_variables(&ctx->args);
     if (cli_args_has(&ctx->args, "step")) {
-        pass_umask(&ctx->args);
+        describe_caller(&ctx->args);
     }
     cli_progress_init(&progress, shown);
     if (cli_args_has(&ctx->args, "each") || cli_args_has(&ctx->args, "count")) {

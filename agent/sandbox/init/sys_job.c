@@ -543,6 +543,17 @@ static void apply_umask(char **env)
     }
 }
 
+/* As under nohup, each read of stdin fails with EBADF. */
+static int apply_unreadable_stdin(const struct sandbox_job *job, char **env, struct err *e)
+{
+    if (job->start.has_payload != 0 || job->spec.door == SANDBOX_DOOR_TERMINAL ||
+        *env_find(env, "STEP_STDIN") == NULL) {
+        return 0;
+    }
+    AUTO_FD int fd = open("/dev/null", O_WRONLY | O_CLOEXEC);
+    return fd < 0 || dup3(fd, 0, 0) < 0 ? err_set(e, -errno, "cannot replace the step's stdin") : 0;
+}
+
 static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
 {
     struct err e = { 0 };
@@ -558,6 +569,7 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
     }
     rc = rc == 0 ? job_be_nice(job->spec.limits.nice, &e) : rc;
     char **env = rc == 0 ? make_env(&job->spec, u) : NULL;
+    rc = rc == 0 ? apply_unreadable_stdin(job, env, &e) : rc;
     if (rc == 0 && job->spec.secrets) {
         rc = sandbox_secrets_env(&job->secret_env, env, &e);
         rc = rc == 0 ? sandbox_secrets_make_mask(&job->mask, &e) : rc;

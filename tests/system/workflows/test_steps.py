@@ -124,8 +124,21 @@ def test_make_runs_its_recipes(make_flow):
     flow.paste(r"printf 'bad:\n> echo a >> $@; [ $$AGENT_ATTEMPT = 2 ] || exit 75\n' >> Makefile")
     code, _, err = flow.run(["make", "bad"])
     assert code == 2 and "Error 75" in err and not (flow.dir / "bad").exists()
-    flow.paste(r"printf 'export A = 1  2\nB = 3\nsay:\n> echo \"$$A,$$B,$$C\"\n' >> Makefile")
+    flow.paste(r"printf 'export A = 1  2\nB = 3\nsay:\n> echo \"$$A,$${B-},$$C\"\n' >> Makefile")
     assert flow.paste("make -s say C=4") == "1  2,,4\n"
+    code, _, err = flow.run(["env", "C=4", "make", "say"])
+    assert code == 2 and "C: parameter not set" in err
+
+
+def test_a_step_fails_to_read_a_stdin_that_it_does_not_get(make_flow):
+    flow = make_flow()
+    cat, echo = (shlex.join(flow.command("s", *words)) for words in (["cat"], ["echo", "a"]))
+    for line in f"echo a | {cat}", f"(sleep 1; echo a) | {cat}", f"{cat} < /etc/passwd":
+        code, _, err = flow.run(["sh", "-c", line])
+        assert code == 1 and "Bad file descriptor" in err, line
+    assert flow.paste(f"{cat} < /dev/null; : > empty; {cat} < empty") == ""
+    assert flow.paste(f"seq 2 | while read n; do {echo}; done") == "a\na\n"
+    assert flow.paste(f"echo a | {cat.replace('--step', '-p - --step')}") == "a\n"
 
 
 def test_a_step_is_a_command_in_the_callers_directory(make_flow):
@@ -133,7 +146,7 @@ def test_a_step_is_a_command_in_the_callers_directory(make_flow):
     flow.paste("printf 'b\\na\\n' > words.txt; chmod 600 words.txt; mkdir 'a b'\n" +
                "\n".join(blocks(PAGE, "# Workflow tools", "## The volume")))
     assert (flow.dir / "sorted.txt").read_text() == "a\nb\n"
-    script = "pwd; cat; echo oh >&2; mkdir d; touch d/f; sleep 1.2; exit 7"
+    script = "pwd; cat 2>/dev/null; echo oh >&2; mkdir d; touch d/f; sleep 1.2; exit 7"
     read_end, write_end = os.pipe()  # never closed, as under a CI runner
     assert flow.run(flow.command("s", "sh", "-c", script), cwd=flow.dir / "a b",
                     stdin=read_end) == (7, f"{flow.dir}/a b\n", "oh\n")
