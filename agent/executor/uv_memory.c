@@ -100,7 +100,8 @@ void executor_memory_publish(struct node *n)
     if (x->said_hello && !n->closing) {
         count_foreign_memory(n);
         (void)sandbox_client_memory(n->launcher, capacity_size_of(x->capacity)->memory_bytes,
-                                    x->memory.idle_bytes, n->settings.node.memory == 0);
+                                    x->memory.idle_bytes, n->settings.node.memory == 0,
+                                    n->settings.sandbox.memory);
     }
 }
 
@@ -247,7 +248,12 @@ void executor_kill_grown(struct node *n, const char *prefix)
 static void explain(const struct attempt *a, const struct executor_memory_end *end,
                     struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX])
 {
-    if (r->reason == RUN_REASON_OOM && end->out_of_room) {
+    const bool lacked_room = r->reason == RUN_REASON_OOM && end->out_of_room;
+
+    if (lacked_room && !a->over_quota && end->peak_bytes <= capacity_reserve_of(&a->run.limits)) {
+        r->detail =
+            "its node ran out of memory, and this run made room for one that allows no retry";
+    } else if (lacked_room) {
         (void)snprintf(detail, ERR_TEXT_MAX,
                        "its %s ran out of memory, and this run was furthest above its %s (%s)",
                        a->over_quota ? "quota" : "node", a->over_quota ? "limit" : "reservation",

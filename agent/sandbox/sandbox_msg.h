@@ -77,7 +77,7 @@ enum {
 };
 
 /* Indexes into `number` of a MEMORY message: see sandbox_client_memory(). */
-enum { SANDBOX_M_ROOM, SANDBOX_M_IDLE, SANDBOX_M_YIELDS };
+enum { SANDBOX_M_ROOM, SANDBOX_M_IDLE, SANDBOX_M_YIELDS, SANDBOX_M_FIRST };
 
 /* Indexes into `number` of a message with a struct sandbox_lease. */
 enum { SANDBOX_L_STOP_S, SANDBOX_L_KILL_S };

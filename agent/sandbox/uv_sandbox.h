@@ -128,9 +128,10 @@ int sandbox_client_renew_leases(struct sandbox_client *c, struct sandbox_lease l
 int sandbox_client_stop(struct sandbox_client *c, struct ulid run, uint32_t attempt);
 /* What all sandboxes together may use. idle_bytes: what idle workers have, which the caller ends
  * when runs need it; no run is killed for that memory meanwhile. yields: the sandboxes get at most
- * what the machine's other programs leave, and `memory_left` reports each change of that. */
+ * what the machine's other programs leave, and `memory_left` reports each change of that.
+ * first_bytes: what a run reserves when nothing is known of its job. */
 int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes,
-                          bool yields);
+                          bool yields, uint64_t first_bytes);
 /* SIGKILL at once; the end comes as ended, reason OOM with SANDBOX_HIT_ROOM. */
 int sandbox_client_kill_for_memory(struct sandbox_client *c, struct ulid run, uint32_t attempt);
 /* Changes sandbox_limits.cpu_weight of a live sandbox. There is no response. */

@@ -577,7 +577,7 @@ int sandbox_client_forget_caches(struct sandbox_client *c, struct str which)
 
 /* Virtual runs use no memory, so none grows or is killed for it. */
 int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes,
-                          bool yields)
+                          bool yields, uint64_t first_bytes)
 {
     return 0;
 }

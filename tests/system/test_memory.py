@@ -1,6 +1,7 @@
 """A job without `memory` is killed only when its node, sandbox.memory_max or its quota has no room.
 
 SLOW=1 runs Java, Node.js and Python 50 times each; MEMORY_SEED chooses their payloads."""
+import contextlib
 import os
 import pathlib
 import random
@@ -186,6 +187,36 @@ def test_a_run_that_cannot_be_repeated_is_killed_last(small, restart):
                or node.run(once)["state"] == "failed")
     go_on([node])
     assert [end_of(node.wait_run(r)) for r in (once, other)] == [("succeeded", 1), ("succeeded", 2)]
+
+
+@pytest.mark.parametrize("neighbours, ends", [
+    (2, [("failed", 1), ("succeeded", 1), ("succeeded", 1)]),
+    (4, [("succeeded", 1)] * 4 + [("succeeded", 2)])])
+def test_runs_that_only_fit_by_their_learned_size_give_way(node_with_image, neighbours, ends):
+    """Without learning this node starts three runs, so two neighbours have a right to stay."""
+    node = node_with_image(node__memory="400MiB", sandbox__memory="128MiB", node__slots=8)
+    put_job(node, "other", shell(f"[ -s $PAYLOAD_FILE ] && exec {takes(40)}; "
+                                 f"[ $AGENT_ATTEMPT = 2 ] || {{ {holds(40)}; }}"))
+    for _ in range(5):
+        node.wait_run(trigger(node, "other", b"teach"))
+    once = start(node, f"{PAUSE}; {holds(330 if neighbours == 2 else 250)}", "once", **ONCE)
+    await_pauses([node], 1)
+    pause, = faults.pausing([node])
+    others = [trigger(node, "other") for _ in range(neighbours)]
+    await_pauses([node], 1 + neighbours)
+    os.kill(pause, signal.SIGTERM)
+    wait_until("a run is killed", lambda: node.run(once)["state"] == "failed"
+               or any(node.run(r)["attempt"] == 2 for r in others))
+
+    def end_pauses():
+        for pid in faults.pausing([node]):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+        return all(node.run(r)["state"] in ("succeeded", "failed") for r in (once, *others))
+    wait_until("all runs have ended", end_pauses)
+    assert [end_of(node.run(once)), *sorted(end_of(node.run(r)) for r in others)] == ends
+    for run in map(node.run, others):
+        assert run["attempt"] == 1 or "allows no retry" in run["attempts"][0]["detail"]
 
 
 def test_an_idle_worker_makes_room_for_a_run_that_grows(small):

@@ -545,13 +545,14 @@ int sandbox_client_renew_leases(struct sandbox_client *c, struct sandbox_lease l
 }
 
 int sandbox_client_memory(struct sandbox_client *c, uint64_t room_bytes, uint64_t idle_bytes,
-                          bool yields)
+                          bool yields, uint64_t first_bytes)
 {
     const struct sandbox_msg m = {
         .type = SANDBOX_MSG_MEMORY,
         .number = { [SANDBOX_M_ROOM] = room_bytes,
                     [SANDBOX_M_IDLE] = idle_bytes,
-                    [SANDBOX_M_YIELDS] = yields },
+                    [SANDBOX_M_YIELDS] = yields,
+                    [SANDBOX_M_FIRST] = first_bytes },
     };
     return client_send(c, &m, -1);
 }

@@ -675,7 +675,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
         break;
     case SANDBOX_MSG_MEMORY:
         sandbox_memory_set(l, m->number[SANDBOX_M_ROOM], m->number[SANDBOX_M_IDLE],
-                           m->number[SANDBOX_M_YIELDS] != 0);
+                           m->number[SANDBOX_M_YIELDS] != 0, m->number[SANDBOX_M_FIRST]);
         break;
     case SANDBOX_MSG_KILL_FOR_MEMORY:
         on_kill_for_memory(l, m);

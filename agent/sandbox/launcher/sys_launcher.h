@@ -343,6 +343,7 @@ struct launcher_memory {
     uint64_t total_bytes; /* the machine's memory, or our own cgroup's limit */
     uint64_t size_bytes;  /* node.memory; 0: not yet set by the agent */
     uint64_t idle_bytes;  /* what idle workers hold */
+    uint64_t first_bytes; /* what a run reserves when nothing is known of its job */
     bool yields;          /* the sandboxes get at most left_bytes */
     uint64_t left_bytes;  /* what other programs leave of total_bytes, as the agent was told */
     uint64_t kernel_limit_bytes; /* of the slots' parent cgroup, as last written */
@@ -358,7 +359,8 @@ struct launcher_memory {
 void sandbox_memory_start(struct launcher *l);
 /* Sets the memory that all sandboxes together may use, to room_bytes plus idle_bytes (what idle
  * workers hold). See sandbox_client_memory(). */
-void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes, bool yields);
+void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes, bool yields,
+                        uint64_t first_bytes);
 /* Measures the memory that other programs leave for the sandboxes. Returns the new left_bytes. */
 uint64_t sandbox_memory_measure_left(struct launcher *l);
 /* Measures the memory that the machine's other programs use, and reports a change to the agent.

@@ -117,13 +117,15 @@ static void look_soon(struct launcher *l)
     }
 }
 
-void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes, bool yields)
+void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes, bool yields,
+                        uint64_t first_bytes)
 {
     struct launcher_memory *m = &l->memory;
 
     m->size_bytes = lesser(room_bytes, m->total_bytes);
     m->idle_bytes = lesser(idle_bytes, m->total_bytes);
     m->yields = yields;
+    m->first_bytes = first_bytes;
     limit_all_sandboxes(l);
     look_soon(l);
 }
@@ -237,14 +239,27 @@ void sandbox_memory_kill(struct slot *s)
     }
 }
 
+struct victim {
+    struct slot *slot;
+    uint64_t bytes;
+};
+
+static void keep_greater(struct victim *v, struct slot *s, uint64_t bytes)
+{
+    if (bytes > v->bytes) {
+        *v = (struct victim){ s, bytes };
+    }
+}
+
 /* If all runs together use more than compute_room(), kills the one that is furthest above its
- * memory reservation, and one that allows no retry last. The memory of killed or ended runs counts
- * as free. */
+ * memory reservation. A run that allows no retry goes last: while the node has more runs than it
+ * would have started without learning, the largest of those with a small learned reservation goes
+ * instead. The memory of killed or ended runs counts as free. */
 static void make_room(struct launcher *l)
 {
-    struct slot *victim = NULL;
-    uint64_t furthest = 0;
-    uint64_t sum = 0;
+    const uint64_t first = l->memory.first_bytes;
+    struct victim grown = {}, grown_once = {}, small = {};
+    uint64_t sum = 0, unlearned_sum = 0;
 
     for (uint32_t i = 0; i < l->slots_len; i++) {
         struct slot *s = &l->slots[i];
@@ -254,22 +269,27 @@ static void make_room(struct launcher *l)
         const uint64_t used = group_use(l, memory_group(s->dirs.fd), 0);
         const uint64_t reserved = (uint64_t)s->file.reserved_mib << MIB_SHIFT;
         sum += used;
-        if (reserved == 0 || s->init.fd < 0 || used <= reserved) {
+        unlearned_sum += reserved == 0 ? used : first;
+        if (reserved == 0 || s->init.fd < 0) {
             continue;
         }
-        const bool is_alike = victim == NULL || victim->file.has_no_retry == s->file.has_no_retry;
-        if (is_alike ? used - reserved > furthest : victim->file.has_no_retry) {
-            furthest = used - reserved;
-            victim = s;
+        keep_greater(s->file.has_no_retry ? &grown_once : &grown, s,
+                     subtract_bytes(used, reserved));
+        if (!s->file.has_no_retry && reserved <= first) {
+            keep_greater(&small, s, used);
         }
     }
-    if (sum > compute_room(&l->memory) && victim != NULL) {
-        log_warn("runs use %llu MiB, more than the node has for them: killing the run in slot %u, "
-                 "which is %llu MiB above its reservation",
-                 (unsigned long long)(sum >> MIB_SHIFT), victim->box.slot,
-                 (unsigned long long)(furthest >> MIB_SHIFT));
-        sandbox_memory_kill(victim);
+    const uint64_t room = compute_room(&l->memory);
+    struct slot *victim = grown.slot != NULL ? grown.slot : grown_once.slot;
+    if (sum <= room || victim == NULL) {
+        return;
     }
+    if (victim == grown_once.slot && unlearned_sum > room && small.slot != NULL) {
+        victim = small.slot;
+    }
+    log_warn("runs use %llu MiB, more than the node has for them: killing the run in slot %u",
+             (unsigned long long)(sum >> MIB_SHIFT), victim->box.slot);
+    sandbox_memory_kill(victim);
 }
 
 /* Ends the runs in which the kernel has killed a process. When a parent cgroup's limit is hit,
