@@ -45,11 +45,11 @@ bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job
 {
     enum { NOTICEABLE_US = 500 * 1000, DISK_TRIES_MAX = 4 };
     const uint64_t delayed_us = r->usage.counts[RUN_DELAYED_US];
-    const bool is_disk = r->usage.counts[RUN_DISK_DELAYED_US] > delayed_us / 2;
+    const bool is_disk = run_was_delayed_by_disk(&r->usage);
     char before[RUN_DETAIL_CAP];
 
     if (r->reason != RUN_REASON_TIMEOUT || delayed_us < NOTICEABLE_US ||
-        delayed_us < run->limits.timeout_ms * 1000 / 4) {
+        delayed_us < run->limits.timeout_ms * 1000 / (is_disk ? 10 : 4)) {
         return false;
     }
     run_set_text(before, sizeof before, str_of(r->detail)); /* the detail may be in dst */

@@ -401,5 +401,7 @@ void job_core_set_alternatives(struct job_core *c, struct ulid id, bool other_cl
                                bool larger_disk);
 /* Has the run itself proved that it needs its memory? That is forgotten in a restart. */
 bool job_core_has_outgrown(const struct job_core *c, struct ulid id);
+/* Has an attempt of the run timed out because other runs used its disk? */
+bool job_core_was_disk_crowded(const struct job_core *c, struct ulid id);
 
 #endif

@@ -382,6 +382,11 @@ bool run_is_queue_timeout_near(const struct run *r, int64_t now_us)
     return timeout_ms != 0 && r->queued_us != 0 && left_ms < NEAR_MS && left_ms < timeout_ms / 2;
 }
 
+bool run_was_delayed_by_disk(const struct run_usage *u)
+{
+    return u->counts[RUN_DISK_DELAYED_US] > u->counts[RUN_DELAYED_US] / 2;
+}
+
 bool run_queue_us(const struct run *r, uint64_t *ret)
 {
     return run_between(run_waits_since(r), r->placed_us, ret);

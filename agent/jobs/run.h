@@ -665,6 +665,8 @@ bool run_is_put_off(const struct run *r);
 int64_t run_waits_since(const struct run *r);
 /* Has the queued run only its last seconds left before its queue_timeout? */
 bool run_is_queue_timeout_near(const struct run *r, int64_t now_us);
+/* Did the attempt lose more time to other runs on a disk than on the processors? */
+bool run_was_delayed_by_disk(const struct run_usage *u);
 
 /* Durations of a run's phases. Each returns false until the phase is complete. A duration is never
  * negative, even if the wall clock was set back. */

@@ -24,9 +24,8 @@ uint32_t route_get_first_disk_hold(const struct route_turn *turn)
 /* A new job with a longer timeout does not count: its first end may be far away. */
 bool route_is_timeout_near(const struct route_turn *turn)
 {
-    return turn->alone_us != 0
-               ? turn->is_urgent
-               : turn->timeout_ms != 0 && turn->timeout_ms < 2 * ROUTE_LONG_US / 1000;
+    return turn->is_urgent || (turn->alone_us == 0 && turn->timeout_ms != 0 &&
+                               turn->timeout_ms < 2 * ROUTE_LONG_US / 1000);
 }
 
 /* What was learned may be out of date, so the run may wait as much as its job's other runs do. */

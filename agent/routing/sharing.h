@@ -46,7 +46,7 @@ struct route_turn {
     bool is_of_batch;
     bool is_parent; /* the run can start other runs, and may wait for them */
     bool is_nested; /* the same, and the run was itself started by a run */
-    bool is_urgent; /* sharing a processor with another run would risk the run's timeout */
+    bool is_urgent; /* sharing a processor or disk with a run would risk the run's timeout */
     bool is_last;   /* a batch ends with this run's wave: its job may use more than P (batch.h) */
 };
 

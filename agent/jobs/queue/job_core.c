@@ -152,6 +152,8 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
     r->attempt++;
     job_core_size_again(e, former, res, &r->limits);
     e->has_outgrown = e->has_outgrown || res->grow_bytes != 0;
+    e->was_disk_crowded |=
+        is_free && former->reason == RUN_REASON_TIMEOUT && run_was_delayed_by_disk(&res->usage);
     uint64_t delay = 0;
     if (!is_free) {
         r->retries++;

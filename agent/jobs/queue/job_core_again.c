@@ -50,6 +50,13 @@ bool job_core_has_outgrown(const struct job_core *c, struct ulid id)
     return e != NULL && e->has_outgrown;
 }
 
+bool job_core_was_disk_crowded(const struct job_core *c, struct ulid id)
+{
+    const struct job_entry *e = map_get(&c->entries, ulid_key(&id));
+
+    return e != NULL && e->was_disk_crowded;
+}
+
 bool job_result_needs_disk(const struct job_result *r)
 {
     return r->disk_learned && (r->usage.hits & (RUN_HIT_DISK | RUN_HIT_FILES)) != 0 &&

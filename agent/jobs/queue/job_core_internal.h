@@ -147,6 +147,7 @@ struct job_entry {
     bool elsewhere : 1;        /* LAUNCHING or RUNNING on another node */
     bool has_largest_disk : 1; /* no node would give a next attempt a larger one */
     bool has_outgrown : 1;     /* an attempt was killed for memory, and the next ones got more */
+    bool was_disk_crowded : 1; /* an attempt timed out because other runs used its disk */
     bool other_class : 1; /* a node with a different kind of processor could take the attempt */
     /* The entry waits in job_key.beside, behind runs with the same profile_key value, and is in no
      * heap of its queue. */

@@ -64,6 +64,11 @@ void runs_core_describe_turn(struct runs_core *c, const struct run *run, struct 
                 route_learn_disk_milli(c->learn, learn_name(run, true, name), learn_variant(run));
         }
     }
+    /* Runs that sleep first look light, so their repeats would all start together again. */
+    if (job_core_was_disk_crowded(c->jobs, run->id)) {
+        req->turn.disk_milli = 1000;
+        req->turn.is_urgent = true;
+    }
     req->turn.has_waited_long |= run_is_queue_timeout_near(run, c->now_us);
     capacity_apply_caution(run, req);
     if (req->disk_learned_bytes != 0 && learn_should_wait_for_disk(c->learn, run, req)) {

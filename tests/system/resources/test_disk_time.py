@@ -57,6 +57,14 @@ def test_a_new_jobs_runs_that_time_out_on_one_disk_run_again_in_turns(node):
     assert "for a disk, because of other work on its node" in first["detail"]
 
 
+def test_runs_that_sleep_first_and_then_time_out_together_run_again_in_turns(node):
+    put_job(node, "scan", shell(f"sleep 2; {slow_disk.read_script('/data', 8)}", timeout="5s",
+                                mounts=[{"volume": "data", "at": "/data"}]))
+    batch = submit_batch(node, "scan", 6)
+    node.wait_run(batch, 100)
+    assert [r["state"] for r in list_runs(node, batch)] == ["succeeded"] * 6
+
+
 def test_a_reader_of_an_idle_disk_passes_the_readers_of_another(disk, node_with_image):
     with slow_disk.mounted(40) as other:
         node = node_with_image(volumes__data=f"{disk}, read-only",
