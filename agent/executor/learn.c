@@ -167,9 +167,10 @@ static uint64_t get_disk_need(const struct run *run, const struct job_result *r)
     if (!r->disk_learned) {
         return 0;
     }
-    /* A run that fills disk after disk may write without end, so only its success tells. */
+    /* A run that fills disk after disk may write without end, so only its success tells. Without
+     * retries each step costs the user a failure, so it is a large one. */
     if (job_result_needs_disk(r) && run->policy.retries_asked_max == 0) {
-        return size > peak ? size : peak;
+        return 2 * (size > peak ? size : peak);
     }
     return r->reason == RUN_REASON_EXIT && r->exit_code == 0 ? peak + 1 : 0;
 }

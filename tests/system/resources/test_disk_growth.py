@@ -112,7 +112,7 @@ def test_a_disk_that_is_full_only_for_a_moment_is_seen(node_with_image):
 def test_a_run_without_retries_fails_and_still_teaches(node):
     put_job(node, "once", shell(FILL + "fill > /tmp/f; true", retries={"max": 0}))
     assert summarize(run(node, "once", 10)) == ("failed", 1, 8)
-    assert summarize(run(node, "once", 10)) == ("succeeded", 1, 15)
+    assert summarize(run(node, "once", 10)) == ("succeeded", 1, 27)
 
 
 @pytest.mark.parametrize("disk", ["4MiB", {"on": "memory"}, "8MiB", 8 * MIB, {"size": "8MiB"}])
