@@ -87,9 +87,9 @@ void executor_kill_grown(struct node *n, const char *prefix);
 /* After a run has been queued or running for this long, its learned memory reservation may be
  * lowered to that of a run without a profile, so that queued runs can start. */
 enum { EXECUTOR_PATIENCE_US = 60 * 1000 * 1000 };
-/* Returns true if attempts are running here, but together use at most 2 % of one processor and
- * under a sixteenth of the node's memory. */
-bool executor_is_idle(const struct node *n);
+/* Returns true if attempts are running here, but together use at most 2 % of one processor, and
+ * leave so much of the node's memory unused. */
+bool executor_is_idle(const struct node *n, uint64_t unused_bytes);
 /* Starts an attempt that already has its reservation. The payload is copied; it is empty if the
  * payload is a file in spool/. */
 void executor_begin(struct node *n, const struct run *run, struct doc *doc, struct str payload);

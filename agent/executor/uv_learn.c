@@ -359,19 +359,26 @@ bool learn_forget_memory(const struct node *n, struct run_limits *l)
     return true;
 }
 
-bool learn_is_usually_small(const struct node *n, const struct run *run)
+struct learn_memory learn_get_memory_need(const struct node *n, const struct run *run)
 {
-    const struct route_size_ask ask = learn_ask(n, NULL, false);
+    struct route_size_ask ask = learn_ask(n, NULL, false);
     AUTO_MEM struct route_totals *known = mem_zalloc(sizeof *known);
     char name[ROUTE_JOB_CAP];
     struct route_size size;
 
     if (!route_learn_totals(learn_model(n), learn_name(run, true, name), learn_variant(run),
                             known)) {
-        return false;
+        return (struct learn_memory){ UINT64_MAX, UINT64_MAX };
     }
+    ask.size_bytes = learn_size_bytes(run);
     route_size_decide(known, &ask, &size);
-    return !size.by_size && size.p50_bytes <= ask.first_bytes;
+    if (size.by_size) {
+        const uint64_t need = (uint64_t)((double)size.learned_bytes / (1 + size.margin));
+        return (struct learn_memory){ need, need };
+    }
+    return (struct learn_memory){
+        route_memory_bucket_top(route_dense_quantile(&known->memory, 0.01)), size.p50_bytes
+    };
 }
 
 void learn_size_disk(const struct node *n, struct run *run, uint64_t bytes)

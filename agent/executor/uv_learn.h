@@ -20,9 +20,12 @@ void learn_set_cluster(struct node *n, size_t nodes, uint64_t largest_bytes);
 void learn_size(struct node *n, struct run *run);
 /* Lowers a learned memory to what a run gets without a profile. Returns true if it was higher. */
 bool learn_forget_memory(const struct node *n, struct run_limits *l);
-/* Returns true if at least half of the job's measured runs needed no more than sandbox.memory,
- * which a run gets without a profile. False for a job whose need follows its input's size. */
-bool learn_is_usually_small(const struct node *n, const struct run *run);
+/* What the job's measured runs needed, without a margin; UINT64_MAX if none is measured. Where the
+ * need follows the input's size, both are the need at this run's size. */
+struct learn_memory {
+    uint64_t least_bytes, median_bytes;
+};
+struct learn_memory learn_get_memory_need(const struct node *n, const struct run *run);
 /* Lets a run whose disk nobody declared ask for a real disk of at least this size. */
 void learn_size_disk(const struct node *n, struct run *run, uint64_t bytes);
 /* Sizes the first attempt of a job's run anew, by what is known now. Returns true if that

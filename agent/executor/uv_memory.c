@@ -7,6 +7,7 @@
 
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "common/num.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -105,28 +106,49 @@ void executor_memory_publish(struct node *n)
     }
 }
 
+static uint64_t read_used_bytes(const struct attempt *a)
+{
+    struct telemetry_reading r = { .has = 0 };
+
+    telemetry_read_memory(&a->fds, false, &r);
+    telemetry_read_memory(&a->fds, true, &r);
+    return telemetry_memory_used(&r);
+}
+
+static bool are_attempts_idle(const struct executor *x)
+{
+    enum { IDLE_MILLI = 20 };
+
+    if (list_empty(&x->attempts) || capacity_get_busy_milli(x->capacity) > IDLE_MILLI) {
+        return false;
+    }
+    LIST_EACH (pos, &x->attempts) {
+        const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (a->stage != ATTEMPT_RUNNING || a->invocation != NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
 /* On an idle node an attempt may be waiting for a queued run, as the reader of a FIFO does for its
  * writer. So it then holds only as much as one of a new job. */
 static void update_holds(struct node *n)
 {
     const uint64_t first = n->settings.sandbox.memory;
-    bool is_checked = false;
-    bool is_idle = false;
+    const bool is_idle = are_attempts_idle(n->executor);
 
     LIST_EACH (pos, &n->executor->attempts) {
         const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         if (a->stage != ATTEMPT_RUNNING) {
             continue;
         }
-        const uint64_t held = attempt_memory_held(a);
-        const bool may_yield = a->run.limits.memory_learned && held > first &&
-                               sys_mono_us() >= a->started_us + EXECUTOR_PATIENCE_US;
-        if (may_yield && !is_checked) {
-            is_idle = executor_is_idle(n);
-            is_checked = true;
+        uint64_t held = attempt_memory_held(a);
+        if (is_idle && a->run.limits.memory_learned && held > first &&
+            sys_mono_us() >= a->started_us + EXECUTOR_PATIENCE_US) {
+            held = num_max(first, read_used_bytes(a) / MIB * MIB + MIB);
         }
-        capacity_set_memory(n->executor->capacity, a->run.id, a->run.attempt,
-                            may_yield && is_idle ? first : held);
+        capacity_set_memory(n->executor->capacity, a->run.id, a->run.attempt, held);
     }
 }
 
@@ -167,26 +189,17 @@ void executor_memory_follow(struct node *n)
     }
 }
 
-bool executor_is_idle(const struct node *n)
+bool executor_is_idle(const struct node *n, uint64_t unused_bytes)
 {
-    enum { IDLE_MILLI = 20, IDLE_PART = 16 };
-    const struct capacity *capacity = n->executor->capacity;
-    uint64_t used = 0;
+    uint64_t left = capacity_memory_room(n->executor->capacity);
 
-    if (list_empty(&n->executor->attempts) || capacity_get_busy_milli(capacity) > IDLE_MILLI) {
+    if (!are_attempts_idle(n->executor)) {
         return false;
     }
     LIST_EACH (pos, &n->executor->attempts) {
-        const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
-        struct telemetry_reading r = { .has = 0 };
-        if (a->stage != ATTEMPT_RUNNING || a->invocation != NULL) {
-            return false;
-        }
-        telemetry_read_memory(&a->fds, false, &r);
-        telemetry_read_memory(&a->fds, true, &r);
-        used += telemetry_memory_used(&r);
+        left -= lesser(left, read_used_bytes(LIST_ITEM(pos, struct attempt, link)));
     }
-    return used < capacity_size_of(capacity)->memory_bytes / IDLE_PART;
+    return unused_bytes <= left;
 }
 
 /* ---- quotas ---- */

@@ -17,6 +17,7 @@
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/num.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -242,53 +243,60 @@ void runs_make_route_request(struct node *n, const struct run *run, const struct
     supply_programs_request(n, run, job, ret);
 }
 
+/* One-off runs have one queue, so the name that a run is learned under tells steps apart. */
 static bool has_other_active_run(const struct node *n, const struct run *run)
 {
+    char own[ROUTE_JOB_CAP], name[ROUTE_JOB_CAP];
+    const struct str own_name = learn_name(run, false, own);
     struct run other;
 
     for (const void *pos = NULL; job_core_each_active(get_run_queue(n), run->job, &pos, &other);) {
-        if (!ulid_eq(other.id, run->id)) {
+        if (!ulid_eq(other.id, run->id) && str_eq(learn_name(&other, false, name), own_name)) {
             return true;
         }
     }
     return false;
 }
 
-/* Returns true if the queued run should reserve only first_bytes, as a run without a profile does,
- * instead of waiting for the larger reservation that was learned for it. */
-static bool should_forgo_learned_memory(struct node *n, const struct run *run,
-                                        const struct route_request *request, uint64_t first_bytes)
+/* Returns what the queued run should reserve instead of waiting for its learned memory, or
+ * UINT64_MAX. A run without a profile reserves first_bytes. */
+static uint64_t choose_lesser_memory(struct node *n, const struct run *run,
+                                     const struct route_request *request, uint64_t first_bytes)
 {
     const enum runs_memory memory =
         runs_core_judge_memory(n->runs->core, run, request, first_bytes);
     const bool has_waited = sys_wall_us() - run_waits_since(run) >= EXECUTOR_PATIENCE_US;
 
     if (memory == RUNS_MEMORY_NO_OBSTACLE) {
-        return false;
+        return UINT64_MAX;
     }
     if (run_is_queue_timeout_near(run, sys_wall_us())) {
-        return true;
+        return first_bytes;
     }
-    const bool is_worth_trying =
-        run->policy.retries_asked_max != 0 && learn_is_usually_small(n, run);
+    if (memory == RUNS_MEMORY_HELD && !has_waited) {
+        return UINT64_MAX;
+    }
+    const struct learn_memory need = learn_get_memory_need(n, run);
     if (memory == RUNS_MEMORY_TOO_LARGE) {
-        return !runs_can_fitting_pool_grow(n, request) &&
-               (has_waited || is_worth_trying || runs_find_fitting_absent_node(n, request) == NULL);
-    }
-    if (!has_waited) {
-        return false;
-    }
-    if (is_worth_trying && !has_other_active_run(n, run)) {
-        return true;
+        const bool is_worth_trying =
+            run->policy.retries_asked_max != 0 && need.median_bytes <= first_bytes;
+        const bool waits =
+            runs_can_fitting_pool_grow(n, request) ||
+            (!has_waited && !is_worth_trying && runs_find_fitting_absent_node(n, request) != NULL);
+        return waits ? UINT64_MAX : first_bytes;
     }
     /* If the runs that hold this node's memory are idle, they may be blocked until the queued run
      * starts, for example on a FIFO that it has to open. Further waiting would be a deadlock. */
     const struct route_candidate self = capacity_candidate_for(executor_capacity(n), NULL, request);
-    return route_could_take(request, &self) && executor_is_idle(n);
+    if (route_could_take(request, &self) && executor_is_idle(n, need.least_bytes)) {
+        return first_bytes;
+    }
+    /* A margin, or one large run among many, is not worth waiting for another job's end. */
+    return has_other_active_run(n, run) ? UINT64_MAX : num_max(first_bytes, need.median_bytes);
 }
 
-/* A learned memory is a guess. A run that should not wait for it starts as one of a new job does,
- * and may grow. Returns true if its limits have changed. */
+/* A learned memory is a guess. A run that should not wait for it starts with less, and may grow.
+ * Returns true if its limits have changed. */
 static bool fit_learned_memory(struct runs_placing *p)
 {
     struct str texts[CAPACITY_TEXTS_MAX];
@@ -300,7 +308,8 @@ static bool fit_learned_memory(struct runs_placing *p)
         return false;
     }
     runs_make_route_request(p->node, &p->run, p->doc->job, texts, &request);
-    if (!should_forgo_learned_memory(p->node, &p->run, &request, smaller.memory_bytes)) {
+    smaller.memory_bytes = choose_lesser_memory(p->node, &p->run, &request, smaller.memory_bytes);
+    if (smaller.memory_bytes >= p->run.limits.memory_bytes) {
         return false;
     }
     p->run.limits = smaller;

@@ -5,7 +5,7 @@ import pytest
 
 from cluster import Cluster
 from conftest import wait_until
-from faults import PAUSE, put_job, shell, trigger
+from faults import PAUSE, pausing, put_job, shell, trigger
 
 TAKES = "dd if=/dev/zero of=/dev/null bs=$(cat)M count=1 iflag=fullblock"
 
@@ -62,14 +62,38 @@ HOLDS = f"dd if=/dev/zero bs=240M count=1 | {{ head -c 1 >/dev/null; {PAUSE}; }}
 
 
 @pytest.mark.fast_clock
-def test_a_job_that_is_usually_small_passes_a_long_neighbour(node):
+@pytest.mark.parametrize("fields", [{}, {"retries": {"max": 0}}])
+def test_a_job_that_is_usually_small_passes_a_long_neighbour(node, fields):
     teach(node, "large", [200])
-    teach(node, "mixed", [200, 1, 1, 1])
-    teach(node, "once", [200, 1, 1, 1], retries={"max": 0})
+    teach(node, "mixed", [200, 1, 1, 1], **fields)
     occupy(node, HOLDS)
-    waiting = [trigger(node, job, b"200") for job in ("large", "once")]
+    large = trigger(node, "large", b"200")
     assert node.wait_run(trigger(node, "mixed", b"1"), 80)["state"] == "succeeded"
-    assert [(r["state"], r["attempt"]) for r in map(node.run, waiting)] == [("queued", 1)] * 2
+    assert (node.run(large)["state"], node.run(large)["attempt"]) == ("queued", 1)
+
+
+@pytest.mark.fast_clock
+def test_a_step_does_not_wait_for_its_margin_beside_a_busy_step(node):
+    def start(name, script):
+        document = shell(script, step=name, retries={"max": 0})
+        return node.http("POST", "/v1/runs", document).json()["id"]
+    large = f"echo 200 | {{ {TAKES}; }}"
+    assert node.wait_run(start("large", large))["state"] == "succeeded"
+    busy = start("busy", "while :; do :; done")
+    wait_until("the neighbour runs", lambda: node.run(busy)["state"] == "running")
+    assert node.wait_run(start("large", large), 80)["state"] == "succeeded"
+
+
+@pytest.mark.fast_clock
+def test_a_run_starts_beside_an_idle_run_of_its_job_that_holds_much(node):
+    """As the reader of a FIFO must, if the writer has loaded its data first."""
+    put_job(node, "j", shell(f"n=$(cat); [ $n = 0 ] && {{ {HOLDS}; }}; echo $n | {{ {TAKES}; }}",
+                             retries={"max": 0}))
+    for mib in b"1", b"240", b"240":
+        assert node.wait_run(trigger(node, "j", mib))["state"] == "succeeded"
+    trigger(node, "j", b"0")
+    wait_until("the writer waits", lambda: pausing([node]))
+    assert node.wait_run(trigger(node, "j", b"1"), 80)["state"] == "succeeded"
 
 
 @pytest.mark.fast_clock
