@@ -81,6 +81,7 @@ static const struct cli_option submit_options[] = {
     { "volume", 0, "NAME:DIR", true, "image: mount the nodes' volume NAME at DIR" },
     { "step", 0, "NAME", false,
       "image: a workflow's step, learned under NAME; runs in this directory, and waits" },
+    { "target", 0, "FILE", false, "with --step: rename this file if Ctrl-C leaves it unfinished" },
     { "user", 'u', "USER[:GROUP]", false, "image: user, by name or number" },
     { "hostname", 0, "NAME", false, "image: the host name inside the sandbox" },
     { "files", 0, "DIR", false,

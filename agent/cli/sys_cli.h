@@ -81,6 +81,7 @@ struct cli_ctx {
     bool warned_of_missing; /* that some nodes have not confirmed a change */
     bool has_partial_list;  /* a list that the command has read lacks some node's part */
     bool is_stdout_log;     /* a run's stdout is shown to a person, and is not the result */
+    int64_t target_changed; /* when the --target of a step had last changed before the step */
     bool closed;            /* a write to stdout has failed: commands that loop must end */
 };
 
@@ -604,6 +605,8 @@ int cli_wait_batch(struct cli_ctx *ctx, const char *id, struct str lines, int si
 int cli_submit_batch(struct cli_ctx *ctx, bool waits, struct cli_progress *progress);
 /* For `submit --step` without --workdir: stores the current directory in dst, which is otherwise
  * left as it is. -EINVAL: it lies in no --volume, or an argument is not UTF-8 (sys_step.c). */
-int cli_prepare_step(const struct cli_args *a, char dst[PATH_MAX], struct err *e);
+int cli_prepare_step(struct cli_ctx *ctx, char dst[PATH_MAX], struct err *e);
+/* After an interrupted step: renames its --target if the step has changed that file. */
+void cli_rename_unfinished_target(const struct cli_ctx *ctx);
 
 #endif

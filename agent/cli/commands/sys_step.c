@@ -1,8 +1,10 @@
 /* `agent submit --step`: finds the caller's directory in the volumes that the step mounts. A step
  * that ran anywhere else would write files that its workflow tool never sees. */
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/xattr.h>
 #include <unistd.h>
 
@@ -80,11 +82,45 @@ static int find_dir(const struct cli_args *a, char dst[PATH_MAX], struct err *e)
                    dst);
 }
 
-int cli_prepare_step(const struct cli_args *a, char dst[PATH_MAX], struct err *e)
+/* Returns 0 if there is no such regular file. */
+static int64_t read_change_us(const char *path)
 {
+    struct stat st;
+
+    return path != NULL && stat(path, &st) == 0 && S_ISREG(st.st_mode)
+               ? st.st_ctim.tv_sec * 1000000 + st.st_ctim.tv_nsec / 1000
+               : 0;
+}
+
+/* Make deletes an interrupted target at once, but the step goes on until the cancel reaches it and
+ * may create the file again. The file is not deleted here, since it may be .PRECIOUS. */
+void cli_rename_unfinished_target(const struct cli_ctx *ctx)
+{
+    const char *target = cli_args_value(&ctx->args, "target");
+    const int64_t changed = read_change_us(target);
+    char aside[PATH_MAX + sizeof ".unfinished"];
+
+    if (target == NULL || changed == 0 || changed == ctx->target_changed) {
+        return;
+    }
+    (void)snprintf(aside, sizeof aside, "%s.unfinished", target);
+    if (rename(target, aside) == 0) {
+        (void)cli_fail(CLI_EXIT_FAILED, "renamed '%s' to '%s'", target, aside);
+    } else if (errno != ENOENT) {
+        struct err e;
+        (void)err_set(&e, -errno, "cannot rename the unfinished '%s'", target);
+        (void)cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+}
+
+int cli_prepare_step(struct cli_ctx *ctx, char dst[PATH_MAX], struct err *e)
+{
+    const struct cli_args *a = &ctx->args;
+
     if (!cli_args_has(a, "step")) {
         return 0;
     }
+    ctx->target_changed = read_change_us(cli_args_value(a, "target"));
     /* JSON would replace such bytes, and the step would then name another file. */
     for (size_t i = 0; i < a->rest_len; i++) {
         if (!str_is_utf8(str_of(a->rest[i]))) {

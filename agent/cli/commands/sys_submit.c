@@ -218,7 +218,7 @@ static int address(struct cli_ctx *ctx, bool is_for_job, bool has_payload, struc
         return bad;
     }
     char step_dir[PATH_MAX] = "";
-    int rc = cli_prepare_step(&ctx->args, step_dir, e);
+    int rc = cli_prepare_step(ctx, step_dir, e);
     rc = rc == 0 ? cli_submit_document(&ctx->args, step_dir, document, e) : rc;
     if (rc != 0) {
         return rc;
@@ -416,6 +416,9 @@ static int check_options(struct cli_ctx *ctx)
     if (cli_args_has(a, "step") &&
         (cli_args_has(a, "detach") || cli_args_has(a, "each") || cli_args_has(a, "count"))) {
         return cli_fail(CLI_EXIT_USAGE, "'--step' excludes '--detach', '--each' and '--count'");
+    }
+    if (cli_args_has(a, "target") && !cli_args_has(a, "step")) {
+        return cli_fail(CLI_EXIT_USAGE, "'--target' needs '--step'");
     }
     if (wait && cli_args_has(a, "detach")) {
         return cli_fail(CLI_EXIT_USAGE, "'--wait' and '--detach' exclude each other");

@@ -519,6 +519,9 @@ int cli_wait_run(struct cli_ctx *ctx, const char *id, struct json_doc *record, i
         w.streams[i].h = cli_http_free(w.streams[i].h);
     }
     cli_http_stop_on(ctx->http, -1);
+    if (w.interrupted != 0) {
+        cli_rename_unfinished_target(ctx);
+    }
     w.run = json_free(w.run);
     return code;
 }

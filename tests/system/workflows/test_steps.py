@@ -113,6 +113,19 @@ def test_snakemake_gives_each_rule_its_own_reservation(make_flow):
         r["limits"]["cpus_reserved"] for r in (small, large))
 
 
+def test_snakemake_takes_no_cut_output_for_finished(make_flow):
+    if not shutil.which("snakemake"):
+        pytest.skip("snakemake is not installed (packaging/deps test)")
+    flow = make_flow()
+    push_python(flow.node, "tools/snakemake:1", SNAKEMAKE_IMPORTS)
+    lines, = blocks(PAGE, "## Snakemake", "## GNU make")
+    (flow.dir / "Snakefile").write_text(  # the first attempt dies, and Snakemake with it
+        'rule a:\n  output: "a"\n'
+        '  shell: "echo 1 > a; if mkdir tried; then kill -9 $PPID; exit; fi; echo 2 >> a"\n')
+    flow.paste(lines.split("\nEND\n")[1].replace("--retries auto", "--retries 1"))
+    assert (flow.dir / "a").read_text() == "1\n2\n"
+
+
 def test_make_runs_its_recipes(make_flow):
     flow = make_flow()
     lines, = blocks(PAGE, "## GNU make", "## Cromwell")
@@ -128,6 +141,22 @@ def test_make_runs_its_recipes(make_flow):
     assert flow.paste("make -s say C=4") == "1  2,,4\n"
     code, _, err = flow.run(["env", "C=4", "make", "say"])
     assert code == 2 and "C: parameter not set" in err
+    assert flow.paste("echo 'export C ?= 5' >> Makefile; C=6 make -s say") == "1  2,,6\n"
+
+
+def test_ctrl_c_leaves_no_cut_target(make_flow):
+    flow = make_flow()
+    lines, = blocks(PAGE, "## GNU make", "## Cromwell")
+    flow.paste(lines.replace("make -j 8", ": > kept"))
+    with open(flow.dir / "Makefile", "a") as makefile:  # it writes after make has deleted the file
+        makefile.write(".PHONY: kept\ncut kept:\n> [ $@ = kept ] || trap 'sleep 1; : > $@' TERM\n"
+                       "> : > $@.begun; sleep 600 & wait\n")
+    with flow.start(["env", "--default-signal", "make", "-j2", "cut", "kept"]) as p:
+        wait_until("both run", lambda: len(list(flow.dir.glob("*.begun"))) == 2)
+        os.killpg(p.pid, signal.SIGINT)
+        p.communicate()
+    assert sorted(f.name for f in flow.dir.iterdir() if f.suffix != ".begun") == [
+        "Makefile", "cut.unfinished", "kept"]
 
 
 def test_a_step_fails_to_read_a_stdin_that_it_does_not_get(make_flow):
