@@ -2,6 +2,12 @@
  * The nodes that may have newer data than this node, and that it therefore awaits after a start.
  * The file db/awaited has their names, one on each line. Without that file, as after a restore,
  * they are all full members of the roster.
+ *
+ * A voter that stops in order leaves that set. If half of the remaining voters are silent, they
+ * have not heard the good-bye and wait, so that *former voter* may vote again when it returns. It
+ * may not if it has been active meanwhile, perhaps with the silent nodes, or has another disk.
+ * So each node announces a stamp of its last process that was active. The file db/last-active has
+ * this node's stamp in its first line, and then a line "NAME STAMP" for each former voter.
  */
 #include <fcntl.h>
 #include <stdio.h>
@@ -12,19 +18,27 @@
 #include "common/sys/sys.h"
 
 enum {
-    FILE_MAX = ROSTER_NODES_MAX * RUN_NODE_CAP,
+    LINE_CAP = RUN_NODE_CAP + 24,
+    FILE_MAX = ROSTER_NODES_MAX * LINE_CAP,
     PATH_CAP = SETTINGS_PATH_MAX + 16,
     WRITE_AGAIN_MS = 5000,
 };
 
-struct file_write {
+struct file {
     char path[PATH_CAP];
     struct buf text;
+};
+
+struct file_write {
+    struct file last_active, awaited;
     int rc;
 };
 
 struct fitness_awaited {
-    struct map nodes; /* struct awaited_node by id */
+    struct map nodes;         /* struct awaited_node by id */
+    struct buf former_voters; /* their lines, as in the file */
+    uint64_t last_active;     /* this node's stamp */
+    bool is_stamp_own;        /* the stamp is that of this process */
     bool is_stored;
     uint64_t write_ms;        /* no write before this time */
     struct file_write *write; /* NULL while a pool thread has it */
@@ -56,13 +70,22 @@ static void add_awaited_node(struct fitness_awaited *a, uint32_t id, struct str 
     a->is_stored = false;
 }
 
-/* ---- the file ---- */
+/* ---- the files ---- */
 
-static void write_awaited_nodes_file(void *arg)
+static int write_file(const struct file *f)
+{
+    return sys_write_file_atomic(AT_FDCWD, f->path, buf_cstr(&f->text), f->text.len, 0600, NULL);
+}
+
+/* In this order, a crash leaves a former voter in at least one of the files. */
+static void write_both_files(void *arg)
 {
     struct file_write *w = arg;
 
-    w->rc = sys_write_file_atomic(AT_FDCWD, w->path, buf_cstr(&w->text), w->text.len, 0600, NULL);
+    w->rc = write_file(&w->last_active);
+    if (w->rc == 0) {
+        w->rc = write_file(&w->awaited);
+    }
 }
 
 static void on_awaited_nodes_written(void *arg)
@@ -76,27 +99,63 @@ static void on_awaited_nodes_written(void *arg)
     }
 }
 
-static void store_awaited_nodes(struct node *n)
+void fitness_store_awaited_nodes(struct node *n)
 {
     struct fitness_awaited *a = get_awaited_set(n);
+    struct file_write *w = a->write;
     const struct awaited_node *node;
 
-    if (a->is_stored || a->write == NULL || loop_now_ms(n->loop) < a->write_ms) {
+    if (!a->is_stamp_own && a->nodes.len != 0 && fitness_is_active(n) && !base_is_runner(n)) {
+        a->last_active = (uint64_t)sys_wall_us() / 1000;
+        a->is_stamp_own = true;
+        a->is_stored = false;
+    }
+    if (a->is_stored || w == NULL || loop_now_ms(n->loop) < a->write_ms) {
         return;
     }
-    buf_reset(&a->write->text);
+    buf_reset(&w->last_active.text);
+    (void)buf_addf(&w->last_active.text, "%llu\n%s", (unsigned long long)a->last_active,
+                   buf_cstr(&a->former_voters));
+    buf_reset(&w->awaited.text);
     for (size_t pos = 0; (node = map_next(&a->nodes, &pos)) != NULL;) {
-        (void)buf_addf(&a->write->text, "%s\n", node->name);
+        (void)buf_addf(&w->awaited.text, "%s\n", node->name);
     }
-    if (buf_error(&a->write->text) == 0) {
+    if (buf_error(&w->awaited.text) == 0) {
         a->is_stored = true;
-        SCOPE_WORK(&a->write, write_awaited_nodes_file, on_awaited_nodes_written, n);
+        SCOPE_WORK(&a->write, write_both_files, on_awaited_nodes_written, n);
     }
 }
 
-static void free_write_buffer(void *p)
+static void free_write_buffers(void *p)
 {
-    buf_release(&((struct file_write *)p)->text);
+    struct file_write *w = p;
+
+    buf_release(&w->last_active.text);
+    buf_release(&w->awaited.text);
+}
+
+/* Returns false, and leaves the text empty, if the file cannot be read. */
+static bool read_file(const struct node *n, const char *name, struct file *f)
+{
+    buf_init(&f->text, FILE_MAX + LINE_CAP + 1);
+    (void)snprintf(f->path, sizeof f->path, "%s/db/%s", n->settings.node.data_dir, name);
+    if (sys_read_file(AT_FDCWD, f->path, FILE_MAX + LINE_CAP, &f->text, NULL) != 0) {
+        buf_reset(&f->text);
+        return false;
+    }
+    return true;
+}
+
+static void load_stamps(const struct node *n, struct fitness_awaited *a)
+{
+    struct str line;
+
+    buf_init(&a->former_voters, FILE_MAX);
+    (void)read_file(n, "last-active", &a->write->last_active);
+    struct str rest = buf_str(&a->write->last_active.text);
+    if (str_split(&rest, '\n', &line) && str_u64(line, &a->last_active) == 0) {
+        (void)buf_addstr(&a->former_voters, rest);
+    }
 }
 
 static void release_awaited_nodes(void *p)
@@ -108,12 +167,13 @@ static void release_awaited_nodes(void *p)
         mem_free(node);
     }
     map_release(&a->nodes);
+    buf_release(&a->former_voters);
 }
 
 void fitness_load_awaited_nodes(struct node *n)
 {
     struct fitness_awaited *a = scope_alloc(&n->scope, sizeof *a, release_awaited_nodes);
-    struct file_write *w = scope_alloc(&n->scope, sizeof *w, free_write_buffer);
+    struct file_write *w = scope_alloc(&n->scope, sizeof *w, free_write_buffers);
     struct roster_absent absent;
 
     n->cluster->fitness->awaited = a;
@@ -121,20 +181,67 @@ void fitness_load_awaited_nodes(struct node *n)
     /* The file's size and the roster bound the set. A roll call asks in the map's order, which this
      * key makes different on each node, and the same in each replay of a simulation. */
     map_init(&a->nodes, SIZE_MAX, n->id32, 0);
-    buf_init(&w->text, FILE_MAX + 1);
-    (void)snprintf(w->path, sizeof w->path, "%s/db/awaited", n->settings.node.data_dir);
-    if (sys_read_file(AT_FDCWD, w->path, FILE_MAX, &w->text, NULL) != 0) {
-        buf_reset(&w->text);
+    load_stamps(n, a);
+    if (!read_file(n, "awaited", &w->awaited)) {
         for (size_t pos = 0; roster_next_absent_node(n, &pos, &absent);) {
-            (void)buf_addf(&w->text, "%s\n", absent.name);
+            (void)buf_addf(&w->awaited.text, "%s\n", absent.name);
         }
     }
-    for (struct str rest = buf_str(&w->text), name; str_split(&rest, '\n', &name);) {
+    for (struct str rest = buf_str(&w->awaited.text), name; str_split(&rest, '\n', &name);) {
         if (name.n != 0 && name.n < RUN_NODE_CAP && !base_is_self(n, name)) {
             add_awaited_node(a, cluster_hash_node_name(name), name);
         }
     }
     a->is_stored = a->nodes.len == 0;
+}
+
+/* ---- former voters ---- */
+
+static const char *format_former_voter(const struct member *m, char dst[LINE_CAP])
+{
+    (void)snprintf(dst, LINE_CAP, "%s %llu", m->name, (unsigned long long)m->announced.last_active);
+    return dst;
+}
+
+/* The roll call's next step forgets the node again, unless half of the voters are silent. */
+static void note_former_voter(struct node *n, const char *name)
+{
+    const struct member *m = member_find(n, str_of(name));
+    char line[LINE_CAP];
+
+    if (m != NULL && m->state == GOSSIP_LEFT && m->announced.last_active != 0 &&
+        n->cluster->fitness->roll_call.core.state == ROLL_CALL_IDLE) {
+        (void)buf_addf(&get_awaited_set(n)->former_voters, "%s\n", format_former_voter(m, line));
+    }
+}
+
+bool fitness_is_former_voter(const struct node *n, const struct member *m)
+{
+    char wanted[LINE_CAP];
+
+    (void)format_former_voter(m, wanted);
+    for (struct str rest = buf_str(&get_awaited_set(n)->former_voters), line;
+         str_split(&rest, '\n', &line);) {
+        if (str_eqs(line, wanted)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void fitness_forget_former_voters(struct node *n)
+{
+    struct fitness_awaited *a = get_awaited_set(n);
+
+    if (a->former_voters.len != 0) {
+        buf_reset(&a->former_voters);
+        a->is_stored = false;
+    }
+}
+
+uint64_t fitness_get_own_stamp(const struct node *n)
+{
+    return get_awaited_set(n)->last_active;
 }
 
 /* ---- the set ---- */
@@ -164,6 +271,9 @@ void fitness_update_awaited_nodes(struct node *n)
     const struct roster *r = n->cluster->roster;
     struct awaited_node *node;
 
+    if (cluster_is_gossip_closed(n)) {
+        return; /* no roll call would follow */
+    }
     for (size_t i = 0; i < r->len; i++) {
         if (r->nodes[i] != r->self && r->nodes[i]->alive && !r->nodes[i]->is_runner &&
             !fitness_refuses_voter(n, str_of(r->nodes[i]->name))) {
@@ -172,12 +282,12 @@ void fitness_update_awaited_nodes(struct node *n)
     }
     for (size_t pos = 0; (node = map_next(&a->nodes, &pos)) != NULL;) {
         if (node_has_no_new_data(n, node)) {
+            note_former_voter(n, node->name);
             mem_free(map_remove(&a->nodes, make_node_id_key(&node->id)));
             a->is_stored = false;
             pos = 0;
         }
     }
-    store_awaited_nodes(n);
 }
 
 void fitness_await_only_live_nodes(struct node *n)

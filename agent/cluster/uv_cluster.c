@@ -441,7 +441,7 @@ static bool is_same_fitness(const struct gossip_fitness *a, const struct gossip_
 {
     return a->state == b->state && a->fault == b->fault && a->is_cut_off == b->is_cut_off &&
            a->is_in_second_half == b->is_in_second_half && a->is_exiting == b->is_exiting &&
-           a->origin == b->origin && a->disk == b->disk &&
+           a->origin == b->origin && a->disk == b->disk && a->last_active == b->last_active &&
            a->is_clock_synchronised == b->is_clock_synchronised &&
            a->is_clock_outvoted == b->is_clock_outvoted && a->clock_set_ms == b->clock_set_ms &&
            memcmp(a->unreached, b->unreached, sizeof a->unreached) == 0;

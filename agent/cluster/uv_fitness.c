@@ -445,6 +445,7 @@ static void announce_state(struct node *n)
         .is_clock_synchronised = f->is_clock_synchronised,
         .is_clock_outvoted = f->is_clock_outvoted,
         .clock_set_ms = f->clock_set_ms,
+        .last_active = fitness_get_own_stamp(n),
     };
 
     add_origin(n, &next);
@@ -559,6 +560,7 @@ void fitness_update(struct node *n)
         enter_fitness_state(n, &before);
     }
     note_absence(n, has_stalled);
+    fitness_store_awaited_nodes(n);
     announce_state(n);
     if (has_changed) {
         BASE_NOTIFY(n, fitness, n);
@@ -642,7 +644,8 @@ static int start_fitness_checks(struct node *n, struct err *e)
     n->cluster->announced = (struct gossip_fitness){ .state = (uint8_t)f->core.state,
                                                      .fault = (uint8_t)f->core.fault,
                                                      .is_cut_off = fitness_is_unfit(f->core.state),
-                                                     .clock_set_ms = f->clock_set_ms };
+                                                     .clock_set_ms = f->clock_set_ms,
+                                                     .last_active = fitness_get_own_stamp(n) };
     add_origin(n, &n->cluster->announced);
     fitness_schedule_update(n);
     return 0;

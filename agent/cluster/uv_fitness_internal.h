@@ -72,8 +72,14 @@ struct awaited_node {
 };
 
 void fitness_load_awaited_nodes(struct node *n);
-/* Adds the live members, drops the nodes that can have nothing new, and stores a changed set. */
+/* Adds the live members, and drops the nodes that can have nothing new. */
 void fitness_update_awaited_nodes(struct node *n);
+/* Stamps an active process, and stores what has changed. Call it after the roll call's step. */
+void fitness_store_awaited_nodes(struct node *n);
+uint64_t fitness_get_own_stamp(const struct node *n); /* gossip_fitness.last_active */
+/* Has m stopped in order beside a silent half, and not been active since? */
+bool fitness_is_former_voter(const struct node *n, const struct member *m);
+void fitness_forget_former_voters(struct node *n);
 /* Makes this node wait only for the members that are alive now. */
 void fitness_await_only_live_nodes(struct node *n);
 /* Iterates over the names of the nodes that this node waits for. Start with *pos = 0. */

@@ -81,7 +81,8 @@ bool fitness_refuses_voter(const struct node *n, struct str name)
         return false;
     }
     const struct member *m = member_find(n, name);
-    if (m == NULL || m->is_runner || fitness_is_known_node(n, m->id)) {
+    if (m == NULL || m->is_runner || fitness_is_known_node(n, m->id) ||
+        fitness_is_former_voter(n, m)) {
         return false;
     }
     /* A member that goes on with the cluster's data is of the other side. */
@@ -314,6 +315,7 @@ bool fitness_update_roll_call(struct node *n, bool has_stalled)
     if (2 * in.doubted < in.voters) {
         r->whole_ms = in.now_ms;
         r->has_outvoted_silent_half = false;
+        fitness_forget_former_voters(n);
     } else if (in.now_ms - r->whole_ms >= DOUBT_MS) {
         r->halved_ms = in.now_ms;
     }

@@ -81,6 +81,8 @@ struct gossip_fitness {
     uint32_t unreached[GOSSIP_UNREACHED_MAX]; /* ids of members that its requests do not reach */
     uint64_t origin;                          /* common/origin.h */
     uint64_t disk; /* the id of the data directory; 0 without its cluster's data */
+    /* Identifies the node's last process that was active (agent/cluster/uv_awaited.c); 0: none. */
+    uint64_t last_active;
 };
 
 /* On the wire, metadata is two magic bytes and then fields of tag, length and value. Unknown tags

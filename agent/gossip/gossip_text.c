@@ -254,6 +254,7 @@ enum meta_tag {
     META_RUNNER_PORT = 12,
     META_ORIGIN = 13,
     META_DISK = 14,
+    META_LAST_ACTIVE = 15,
 };
 
 /* Bits of the field META_FEATURES. Do not reuse bits 1 to 9: releases 0.3 and 0.4 set them. */
@@ -290,6 +291,7 @@ static void put_fitness(struct buf *b, const struct gossip_fitness *f)
     put_number(b, META_CLOCK_SET, f->clock_set_ms, 6);
     put_number(b, META_ORIGIN, f->origin, 6);
     put_number(b, META_DISK, f->disk, 7);
+    put_number(b, META_LAST_ACTIVE, f->last_active, 6);
     if (f->unreached[0] != 0) {
         (void)buf_add_u8(b, META_UNREACHED);
         (void)buf_add_u8(b, sizeof f->unreached);
@@ -378,6 +380,9 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
         break;
     case META_DISK:
         m->fitness.disk = number_of(str_slice(value, 0, 7));
+        break;
+    case META_LAST_ACTIVE:
+        m->fitness.last_active = number_of(str_slice(value, 0, 6));
         break;
     case META_CLOCK_SET:
         m->fitness.clock_set_ms = number_of(str_slice(value, 0, 6));

@@ -4,6 +4,7 @@
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
+#include "tests/lib/virtual_snapshot.h"
 #include "tests/lib/virtual_split.h"
 
 #define LIMITED ",\"concurrency\":1"
@@ -238,6 +239,120 @@ SCENARIO(a_node_that_stopped_after_a_crash_of_the_first_keeps_its_vote)
     virtual_node_start(&virtual_hosts[2]);
     SCRIPT_AWAIT(!is_second(1) && fitness_is_active(virtual_hosts[2].node));
     virtual_cluster_stop();
+}
+
+static void stop_in_order(size_t host)
+{
+    virtual_node_leave(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+}
+
+static bool is_active(size_t host)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    const bool active = fitness_is_active(virtual_hosts[host].node);
+
+    (void)virtual_be(was);
+    return active;
+}
+
+/* The hosts from `majority` on die. The others stop in turn, each after the last has been heard. */
+static void stop_majority_beside_dead_nodes(uint32_t nodes, size_t majority)
+{
+    begin_cluster(nodes, LIMITED);
+    script_set_repair_after(3600);
+    for (size_t host = majority; host < nodes; host++) {
+        script_power_off(host);
+    }
+    script_pass(30);
+    virtual_snapshot_take(&virtual_hosts[0]);
+    restart(0);
+    SCRIPT_AWAIT(is_active(0));
+    script_pass(5);
+    for (size_t host = 0; host < majority; host++) {
+        stop_in_order(host);
+        script_pass(1);
+    }
+}
+
+/* The dead nodes have heard no good-bye, so they count all nodes and would be a minority. */
+SCENARIO(a_majority_that_has_stopped_beside_dead_nodes_goes_on_when_it_returns)
+{
+    for (unsigned i = 0; i < 6; i++) {
+        const size_t majority = i < 3 ? 2 : 3;
+        stop_majority_beside_dead_nodes(i < 3 ? 3 : 5, majority);
+        for (size_t k = 0; k < majority; k++) { /* at once, or slowly in either order */
+            virtual_node_start(&virtual_hosts[i % 3 == 2 ? majority - 1 - k : k]);
+            script_pass(i % 3 == 0 ? 0 : 20);
+        }
+        for (size_t host = 0; host < majority; host++) {
+            SCRIPT_AWAIT(is_active(host) && !is_second(host));
+        }
+        (void)script_accept(0, "");
+        SCRIPT_AWAIT(script_seen.starts == 1);
+        virtual_cluster_stop();
+    }
+}
+
+/* The second node hears the good-bye of the first in its own last moments, or just misses it. */
+SCENARIO(a_majority_that_stops_at_the_same_time_beside_a_dead_node_goes_on_when_it_returns)
+{
+    static const unsigned later_us[] = { 0, 500, 1000, 2000, 5000, 20000, 100000, 400000 };
+
+    begin_cluster(3, LIMITED);
+    script_set_repair_after(3600);
+    script_power_off(2);
+    for (size_t i = 0; i < 2 * ARRAY_LEN(later_us); i++) {
+        script_pass(10);
+        virtual_node_leave(&virtual_hosts[i % 2]);
+        virtual_run(virtual_now_us() + later_us[i / 2]);
+        stop_in_order(1 - i % 2);
+        SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[i % 2]));
+        virtual_node_start(&virtual_hosts[0]);
+        virtual_node_start(&virtual_hosts[1]);
+        SCRIPT_AWAIT(is_active(0) && is_active(1) && !is_second(0) && !is_second(1));
+    }
+    virtual_cluster_stop();
+}
+
+static void assert_that_the_first_two_wait(void)
+{
+    SCRIPT_AWAIT(virtual_node_sees(&virtual_hosts[1], &virtual_hosts[0]));
+    script_pass(ALONE_S + REPAIR_S);
+    assert_true(is_second(1));
+    assert_false(is_active(0));
+}
+
+SCENARIO(a_node_that_stopped_beside_a_dead_node_has_no_vote_with_another_disk)
+{
+    for (unsigned i = 0; i < 2; i++) {
+        stop_majority_beside_dead_nodes(3, 2);
+        (i == 0 ? virtual_node_lose_disk : virtual_snapshot_revert)(&virtual_hosts[0]);
+        virtual_node_start(&virtual_hosts[1]);
+        virtual_node_start(&virtual_hosts[0]);
+        assert_that_the_first_two_wait();
+        virtual_cluster_stop();
+    }
+}
+
+/* The third node returns, and goes on alone after the good-bye of one of the others. */
+SCENARIO(a_node_that_stopped_beside_a_dead_node_has_no_vote_once_that_node_goes_on)
+{
+    for (size_t witness = 0; witness < 2; witness++) {
+        stop_majority_beside_dead_nodes(3, 2);
+        virtual_node_start(&virtual_hosts[2]);
+        virtual_node_start(&virtual_hosts[witness]);
+        SCRIPT_AWAIT(is_active(2) && is_active(witness));
+        script_pass(5);
+        stop_in_order(witness);
+        script_pass(5);
+        virtual_hosts[2].group = 1;
+        virtual_node_start(&virtual_hosts[1]);
+        virtual_node_start(&virtual_hosts[0]);
+        assert_that_the_first_two_wait();
+        assert_true(is_active(2));
+        virtual_cluster_stop();
+    }
 }
 
 /* The first half does not count the new nodes. The second may die beside them. */
