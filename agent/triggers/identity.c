@@ -26,12 +26,12 @@ struct trigger *trigger_find_by_id(const struct trigger_set *s, size_t kind, str
     return NULL;
 }
 
-bool trigger_is_run_of_predecessor(struct trigger_origin run, struct trigger_origin schedule)
+bool trigger_is_from_predecessor(struct trigger_origin of, struct trigger_origin trigger)
 {
-    if (run.incarnation == 0 || schedule.incarnation == 0) {
+    if (of.incarnation == 0 || trigger.incarnation == 0) {
         return false;
     }
-    return run.incarnation != schedule.incarnation || run.revision < schedule.revision;
+    return of.incarnation != trigger.incarnation || of.revision < trigger.revision;
 }
 
 /* ---- reading ---- */
@@ -112,19 +112,19 @@ void trigger_ids_read(struct trigger_set *set, struct str job, const struct json
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         for (size_t i = 0; i < set->lists[k].len; i++, id += strlen(id) + 1) {
             struct trigger *t = trigger_get_by_index(set, k, i);
+            const struct json *stored = json_at(json_get(ids, lists[k]), i);
             t->id = id;
             t->created_us = created_us;
-            (void)json_int(json_get(json_at(json_get(ids, lists[k]), i), "created_us"),
-                           &t->created_us);
+            (void)json_int(json_get(stored, "created_us"), &t->created_us);
+            t->origin = origin;
+            if (stored != NULL) {
+                t->origin.revision = (uint32_t)json_count(stored, "revision");
+            }
         }
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
         const struct json *stored = json_at(json_get(ids, "schedules"), i);
         read_schedule_timestamps(&set->schedules[i], job, stored, applied_us);
-        set->schedules[i].origin = origin;
-        if (stored != NULL) {
-            set->schedules[i].origin.revision = (uint32_t)json_count(stored, "revision");
-        }
     }
     for (size_t i = 0; i < set->sensors_len; i++) {
         read_sensor_sessions(&set->sensors[i], json_at(json_get(ids, "sensors"), i));
@@ -392,10 +392,7 @@ static void write_trigger_ids_of_kind(const struct trigger_revision *old,
             json_kv_cstr(w, "id", c->match->id);
         }
         json_kv_int(w, "created_us", c->match != NULL ? c->match->created_us : now->applied_us);
-        if (kind == TRIGGER_SCHEDULES) {
-            const struct trigger *first = c->match != NULL ? c->match : c->trigger;
-            json_kv_u64(w, "revision", ((const struct trigger_schedule *)first)->origin.revision);
-        }
+        json_kv_u64(w, "revision", (c->match != NULL ? c->match : c->trigger)->origin.revision);
         if (c->match != NULL && kind == TRIGGER_SCHEDULES) {
             write_schedule_timestamps(old, (const struct trigger_schedule *)c->match,
                                       &now->set->schedules[i], w);

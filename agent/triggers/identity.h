@@ -18,8 +18,8 @@
  * arguments are the job's. */
 void trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
                       int64_t created_us, int64_t applied_us, struct trigger_origin origin);
-/* Is a run that has a schedule's id from an earlier schedule with that id, which is deleted? */
-bool trigger_is_run_of_predecessor(struct trigger_origin run, struct trigger_origin schedule);
+/* Is a run or a pause that names this trigger from an earlier trigger, which is deleted? */
+bool trigger_is_from_predecessor(struct trigger_origin of, struct trigger_origin trigger);
 
 struct node;
 struct trigger_revision {

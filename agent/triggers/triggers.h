@@ -32,6 +32,12 @@ enum {
     TRIGGER_CATCH_UP_MAX = 100, /* most missed firings that catch_up "all" makes up for */
 };
 
+/* The job and the revision that created a trigger, a run or a pause. 0: unknown, as by 0.6.0. */
+struct trigger_origin {
+    uint32_t incarnation; /* job_get_incarnation() */
+    uint32_t revision;
+};
+
 struct trigger_options;
 /* The first member of every kind's trigger struct. */
 struct trigger {
@@ -40,7 +46,8 @@ struct trigger {
     const char *name;
     const char *id; /* keys the trigger's state, and stays the same through edits (identity.h) */
     int64_t created_us; /* tells the trigger from a deleted one that had its id */
-    int64_t resumed_us; /* when it was last resumed through the API; 0: never */
+    struct trigger_origin origin;
+    int64_t resumed_us;                    /* when it was last resumed through the API; 0: never */
     const struct trigger_options *options; /* from "trigger_options" (options.h); NULL: none */
     bool paused;             /* starts no runs now: paused in the document or through the API */
     bool paused_by_document; /* the document has "paused"; schedules only */
@@ -52,12 +59,6 @@ enum trigger_overlap {
     TRIGGER_OVERLAP_REPLACE, /* cancel the unfinished previous run first */
 };
 enum trigger_catch_up { TRIGGER_CATCH_UP_NONE, TRIGGER_CATCH_UP_ONE, TRIGGER_CATCH_UP_ALL };
-
-/* The job and the revision that a schedule or a run was created in. 0: unknown, as by 0.6.0. */
-struct trigger_origin {
-    uint32_t incarnation; /* job_get_incarnation() */
-    uint32_t revision;
-};
 
 /* A trigger that fires at given times. A node may hold a hundred thousand, so their strings are
  * stored in the trigger_set, where equal ones are shared. */
@@ -77,7 +78,6 @@ struct trigger_schedule {
     int64_t since_us;       /* only later times are due */
     uint64_t earlier_times; /* that were due up to since_us, by earlier revisions */
     uint64_t times;         /* run_times: the total number of firings; 0: no limit */
-    struct trigger_origin origin;
 };
 
 struct trigger_hook {

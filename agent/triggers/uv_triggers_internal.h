@@ -228,6 +228,16 @@ bool triggers_is_backfill(const struct run *run);
 /* Has the schedule fired, missed or skipped this planned time, as far as this node knows? */
 bool triggers_is_schedule_past(const struct node *n, const char *job,
                                const struct trigger_schedule *s, int64_t planned_us);
+static inline struct trigger_origin triggers_get_run_origin(const struct run *run)
+{
+    return (struct trigger_origin){ run->incarnation, run->revision };
+}
+/* Like runs_find_by_idempotency_key(), for the run that the schedule has fired at that time. Passes
+ * over the runs of deleted schedules. */
+typedef void triggers_run_fn(void *arg, enum answer_code code, const struct run *run);
+void triggers_find_scheduled_run(struct node *n, struct scope *scope, const char *job,
+                                 const struct trigger_schedule *s, int64_t planned_us,
+                                 triggers_run_fn *fn, void *arg);
 
 /* Watches TABLE_SCHEDULE for schedules' last firings ("JOB/SCHEDULE"), with the node as arg. */
 table_watch_fn triggers_on_schedule_row_changed;

@@ -7,6 +7,7 @@
 #include "agent/base/files.h"
 #include "agent/cluster/uv_fitness_internal.h"
 #include "agent/runs/replicas/uv_ownership.h"
+#include "agent/triggers/uv_triggers.h"
 #include "common/insist.h"
 #include "tests/lib/virtual_broker.h"
 #include "tests/lib/virtual_play.h"
@@ -274,6 +275,23 @@ void script_delete_job(size_t host)
     struct script_answer answer = { .came = false };
 
     node_job_delete(virtual_hosts[host].node, STR("job"), 0, on_applied, &answer);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(answer.came);
+}
+
+static void on_paused(void *arg, const struct answer_error *error, struct str text)
+{
+    virtual_check(error == NULL, "a pause is refused: %s", error != NULL ? error->detail : "");
+    ((struct script_answer *)arg)->came = true;
+}
+
+void script_pause_triggers(size_t host, const char *name)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    struct script_answer answer = { .came = false };
+
+    triggers_set_paused(virtual_hosts[host].node, CALLER_NODE, str_of(name), true, on_paused,
+                        &answer);
     (void)virtual_be(was);
     SCRIPT_AWAIT(answer.came);
 }

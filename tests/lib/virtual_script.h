@@ -56,6 +56,7 @@ void script_step(uint64_t since_us, const char *awaited);
 void script_apply(size_t host, const char *more);
 void script_apply_named(size_t host, const char *name, const char *more); /* a further job */
 void script_delete_job(size_t host);
+void script_pause_triggers(size_t host, const char *name); /* "job", or "job/schedule/0" */
 /* These fill *ret when the node responds. `key` is an idempotency key, or "". */
 void script_submit(size_t host, const char *key, struct script_answer *ret);
 /* As with a web hook's delivery, the key's next request may have another payload. */

@@ -246,11 +246,9 @@ static void let_keys_expire(void)
     script_pass(180);
 }
 
-/* Gives the job a monthly schedule whose next time is so many seconds from now. */
-static void apply_monthly_job(const char *name, int64_t seconds)
+static void apply_monthly_job_at(const char *name, int64_t unix_s)
 {
-    const struct trigger_civil c =
-        trigger_convert_seconds_to_date(virtual_wall_us(virtual_now_us()) / 1000000 + seconds);
+    const struct trigger_civil c = trigger_convert_seconds_to_date(unix_s);
     char more[128];
 
     (void)snprintf(
@@ -258,6 +256,12 @@ static void apply_monthly_job(const char *name, int64_t seconds)
         ",\"timeout\":\"72h\",\"triggers\":{\"schedules\":[{\"cron\":\"%d %d %d %d * *\"}]}",
         c.second, c.minute, c.hour, c.day);
     script_apply_named(0, name, more);
+}
+
+/* Gives the job a monthly schedule whose next time is so many seconds from now. */
+static void apply_monthly_job(const char *name, int64_t seconds)
+{
+    apply_monthly_job_at(name, virtual_wall_us(virtual_now_us()) / 1000000 + seconds);
 }
 
 SCENARIO(an_end_that_returns_after_its_key_has_expired_does_not_start_its_round_again)
@@ -362,6 +366,60 @@ SCENARIO(a_step_of_a_backfill_repeats_its_round_however_recent_the_time)
     assert_int_equal(succeeded_reports, 2);
     virtual_cluster_stop();
 }
+
+/* ---- a job that has the name of a deleted one ---- */
+
+/* The time steps back, so that the new "job" is due at a time for which the deleted one has a run.
+ * "orders" is due 10 s later. The row with the old schedule's last run comes back, as from a node
+ * that has missed the deletion. */
+static void begin_round_beside_deleted_run(void)
+{
+    begin_counting_reports(1);
+    const int64_t planned_s = virtual_wall_us(virtual_now_us()) / 1000000 + 10;
+    apply_monthly_job_at("job", planned_s);
+    pass_seconds(55);
+    assert_int_equal(script_seen.starts, 1);
+    struct table_shell *table = virtual_hosts[0].node->table;
+    const struct str key = STR("job/schedule/0");
+    AUTO_BUF struct buf last = BUF_INIT(64);
+    struct table_row_view row;
+    assert_true(table_get(table_core(table), TABLE_FIRED, STR(""), key, &row));
+    (void)buf_addstr(&last, row.value);
+    script_delete_job(0);
+    (void)virtual_be(&virtual_hosts[0]);
+    assert_int_equal(table_write(table, TABLE_FIRED, key, buf_str(&last), NULL, NULL, NULL), 0);
+    (void)virtual_be(NULL);
+    virtual_hosts[0].wall_off_us -= 50 * 1000000;
+    apply_monthly_job_at("job", planned_s);
+    apply_monthly_job_at("orders", planned_s + 10);
+    apply_report("job");
+}
+
+SCENARIO(a_round_awaits_the_run_of_its_job_and_not_that_of_a_deleted_job)
+{
+    begin_round_beside_deleted_run();
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 100000;
+    /* The awaited run is then not its schedule's last run, so only its key leads to it. */
+    backfill_schedule("job/schedule/0", virtual_wall_us(0) - 40 * INT64_C(86400000000));
+    script_pass(40);
+    assert_int_equal(failed_reports + succeeded_reports, 0);
+    pass_seconds(10);
+    assert_int_equal(succeeded_reports, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_round_fails_for_a_paused_time_although_a_deleted_job_has_a_run_for_it)
+{
+    begin_round_beside_deleted_run();
+    script_pause_triggers(0, "job");
+    pass_seconds(40);
+    assert_int_equal(succeeded_reports, 0);
+    assert_int_equal(failed_reports, 1);
+    virtual_cluster_stop();
+}
+
+/* ---- a full table ---- */
 
 static void count_problem(void *arg, const struct problem *p)
 {

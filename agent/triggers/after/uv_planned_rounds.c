@@ -9,11 +9,10 @@
 #include <stdio.h>
 
 #include "agent/cluster/uv_roster.h"
-#include "agent/runs/accepting/uv_firing.h"
 #include "agent/triggers/after/uv_fan.h"
 #include "agent/triggers/after/uv_graph.h"
+#include "agent/triggers/identity.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
-#include "agent/triggers/plan.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -105,8 +104,9 @@ struct search {
     struct triggers_fan_end *end;
     uint64_t revisions;
     uint8_t job;
-    struct ulid candidate; /* may be the scheduled run, if its key has expired */
-    bool wants_step;       /* the job follows the scheduled one */
+    struct ulid candidate;        /* may be the scheduled run, if its key has expired */
+    bool wants_step;              /* the job follows the scheduled one */
+    struct trigger_origin origin; /* of the schedule */
 };
 
 static bool is_node_missing(const struct node *n)
@@ -153,8 +153,13 @@ static void record_search_result(const struct search *s, const struct run *root,
 
 static void on_candidate_read(void *arg, const struct pipeline_view *v)
 {
-    if (!v->lacks_step || v->is_exhaustive) {
-        record_search_result(arg, v->root, v);
+    const struct search *s = arg;
+
+    if (v->root != NULL &&
+        trigger_is_from_predecessor(triggers_get_run_origin(v->root), s->origin)) {
+        record_search_result(s, NULL, NULL);
+    } else if (!v->lacks_step || v->is_exhaustive) {
+        record_search_result(s, v->root, v);
     }
     (void)scope_end(scope_of(arg));
 }
@@ -181,7 +186,6 @@ static bool search_lacking_runs(struct triggers_fan_end *e, const struct trigger
                                 uint32_t lacking)
 {
     const uint64_t now_ms = loop_now_ms(e->node->loop);
-    char key[TRIGGER_FIRING_KEY_CAP];
 
     if (now_ms < e->ask_ms ||
         (e->is_backfill && (sys_wall_us() - e->stored.ended_us) / SECOND_US < BACKFILL_WAIT_S)) {
@@ -199,16 +203,19 @@ static bool search_lacking_runs(struct triggers_fan_end *e, const struct trigger
         }
         if (triggers_is_schedule_past(e->node, x->name, s, time.at_us)) {
             struct search *search = scope_open(scope_of(e), sizeof *search, NULL);
-            *search = (struct search){ e, e->revisions, (uint8_t)row, e->unfinished[row],
-                                       strcmp(x->name, trigger_after_get_job(a, row)) != 0 };
+            *search = (struct search){ e,
+                                       e->revisions,
+                                       (uint8_t)row,
+                                       e->unfinished[row],
+                                       strcmp(x->name, trigger_after_get_job(a, row)) != 0,
+                                       s->common.origin };
             if (ulid_is_zero(search->candidate)) {
                 search->candidate =
                     triggers_get_last_run(e->node, x->name, RUN_TRIGGER_SCHEDULE, &s->common);
             }
             e->ask_ms = now_ms + ASK_MS;
-            (void)trigger_format_firing_key(str_of(x->name), str_of(s->common.id), time.at_us, key);
-            runs_find_by_idempotency_key(e->node, scope_of(search), str_of(key), on_key_checked,
-                                         search);
+            triggers_find_scheduled_run(e->node, scope_of(search), x->name, s, time.at_us,
+                                        on_key_checked, search);
         }
     }
     return true;

@@ -67,7 +67,7 @@ static bool is_row_of_predecessor(const struct json *row, const struct trigger_s
     const uint64_t revision = json_count(row, "revision");
     int64_t existed_us = 0;
 
-    if (revision != 0 && revision < s->origin.revision) {
+    if (revision != 0 && revision < s->common.origin.revision) {
         return true;
     }
     (void)json_int(json_get(row, "planned_us"), &existed_us);
@@ -125,7 +125,7 @@ int triggers_write_firing_counts(struct triggers_planner *p, struct str job, str
     if (s != NULL && tally->last_us < s->common.created_us) { /* as by a clock that was ahead */
         json_kv_int(&w, "created_us", s->common.created_us);
     }
-    write_count_if_nonzero(&w, "revision", s != NULL ? s->origin.revision : 0);
+    write_count_if_nonzero(&w, "revision", s != NULL ? s->common.origin.revision : 0);
     json_kv_u64(&w, "count", tally->fired);
     json_kv_u64(&w, "missed", tally->missed + tally->overlapped);
     write_count_if_nonzero(&w, "paused", tally->paused);
@@ -195,11 +195,45 @@ void triggers_finish_due_firing(struct triggers_due *due, enum trigger_outcome o
 enum { KEY_CAP = TRIGGER_FIRING_KEY_CAP + 16 };
 
 /* Returns the time's idempotency key, or a further one if that is used up. */
-static struct str format_unused_key(const struct triggers_due *due, const char *key,
-                                    char dst[KEY_CAP])
+static struct str format_unused_key(const char *key, unsigned wrong_keys, char dst[KEY_CAP])
 {
-    (void)snprintf(dst, KEY_CAP, "%s:%u", key, due->wrong_keys);
-    return str_of(due->wrong_keys != 0 ? dst : key);
+    (void)snprintf(dst, KEY_CAP, "%s:%u", key, wrong_keys);
+    return str_of(wrong_keys != 0 ? dst : key);
+}
+
+struct run_search {
+    struct node *node;
+    struct scope *scope;
+    struct trigger_origin origin; /* of the schedule */
+    char key[TRIGGER_FIRING_KEY_CAP];
+    unsigned wrong_keys;
+    triggers_run_fn *fn;
+    void *arg;
+};
+
+static void on_run_found(void *arg, enum answer_code code, const struct run *run)
+{
+    struct run_search *x = arg;
+    char key[KEY_CAP];
+
+    if (run == NULL || !trigger_is_from_predecessor(triggers_get_run_origin(run), x->origin)) {
+        x->fn(x->arg, code, run);
+        return;
+    }
+    x->wrong_keys++;
+    runs_find_by_idempotency_key(x->node, x->scope, format_unused_key(x->key, x->wrong_keys, key),
+                                 on_run_found, x);
+}
+
+void triggers_find_scheduled_run(struct node *n, struct scope *scope, const char *job,
+                                 const struct trigger_schedule *s, int64_t planned_us,
+                                 triggers_run_fn *fn, void *arg)
+{
+    struct run_search *x = scope_alloc(scope, sizeof *x, NULL);
+
+    *x = (struct run_search){ n, scope, s->common.origin, .fn = fn, .arg = arg };
+    (void)trigger_format_firing_key(str_of(job), str_of(s->common.id), planned_us, x->key);
+    runs_find_by_idempotency_key(n, scope, str_of(x->key), on_run_found, x);
 }
 
 void triggers_submit_due_run(struct triggers_due *due, const char *key, struct str options,
@@ -214,7 +248,7 @@ void triggers_submit_due_run(struct triggers_due *due, const char *key, struct s
                    .trigger_id = str_of(f->id),
                    .missed = { f->first_us, f->last_us, f->missed } },
         .scheduled_us = f->last_us,
-        .idempotency_key = format_unused_key(due, key, other_key),
+        .idempotency_key = format_unused_key(key, due->wrong_keys, other_key),
         .checks_secrets = true,
     };
 
@@ -271,7 +305,7 @@ static void prepare_firing(struct runs_firing *firing)
         triggers_finish_due_firing(due, TRIGGER_ABANDONED);
         return;
     }
-    due->origin = s->origin;
+    due->origin = s->common.origin;
     (void)str_copy(due->name, sizeof due->name, str_of(s->common.name));
     (void)str_copy(due->job, sizeof due->job,
                    str_of(p->ops->find_job != NULL ? p->ops->find_job(p->arg, f->job) : f->job));
@@ -293,7 +327,7 @@ static void prepare_firing(struct runs_firing *firing)
         char other_key[KEY_CAP];
         (void)trigger_format_firing_key(str_of(f->job), str_of(f->id), f->first_us, key);
         runs_find_by_idempotency_key(p->node, firing->try_scope,
-                                     format_unused_key(due, key, other_key),
+                                     format_unused_key(key, due->wrong_keys, other_key),
                                      on_idempotency_key_checked, due);
     }
 }
@@ -309,8 +343,8 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
         return;
     }
     const struct run_missed missed = run_read_missed(run);
-    const struct trigger_origin origin = { run->incarnation, run->revision };
-    if ((firing->is_replayed && trigger_is_run_of_predecessor(origin, due->origin)) ||
+    const struct trigger_origin origin = triggers_get_run_origin(run);
+    if ((firing->is_replayed && trigger_is_from_predecessor(origin, due->origin)) ||
         missed.last_us >
             fitness_get_schedule_time_us(firing->node) + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000) ||
         (missed.count != 0 &&

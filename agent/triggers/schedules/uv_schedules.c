@@ -136,7 +136,7 @@ static const struct trigger_schedule *find_present_schedule(const struct trigger
     const struct trigger_schedule *s =
         (const struct trigger_schedule *)trigger_find_by_id(set, TRIGGER_SCHEDULES, str_of(id));
 
-    return s != NULL && !trigger_is_run_of_predecessor(run, s->origin) ? s : NULL;
+    return s != NULL && !trigger_is_from_predecessor(run, s->common.origin) ? s : NULL;
 }
 
 void triggers_count_adopted_firing(struct node *n, const struct run *run)
@@ -148,7 +148,7 @@ void triggers_count_adopted_firing(struct node *n, const struct run *run)
         return;
     }
     (void)run_read_trigger_id(run, id);
-    const struct trigger_origin origin = { run->incarnation, run->revision };
+    const struct trigger_origin origin = triggers_get_run_origin(run);
     if (fitness_is_active(n) && triggers_is_firing_of_schedule(run, str_of(id)) &&
         find_present_schedule(triggers_find(n, str_of(run->job)), id, origin) != NULL) {
         triggers_count_firing(p, str_of(run->job), str_of(id), run->scheduled_us);
@@ -179,7 +179,7 @@ static struct active *add_active_run(struct node *n, const struct run *run)
     struct active *a = mem_zalloc(sizeof *a);
 
     a->id = run->id;
-    a->origin = (struct trigger_origin){ run->incarnation, run->revision };
+    a->origin = triggers_get_run_origin(run);
     (void)str_copy(a->job, sizeof a->job, str_of(run->job));
     INSIST(map_add(&get_schedules_state(n)->active, ulid_key(&a->id), a) == 0);
     list_push_back(&get_schedules_state(n)->actives, &a->link);
