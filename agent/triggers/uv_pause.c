@@ -2,13 +2,15 @@
  * Pausing triggers. A pause is a row of the shared table for a job ("report") or one trigger
  * ("report/schedule/nightly"), so it applies on every node and survives restarts. After a resume
  * the row stays and has the time, so that a schedule does not make up for the paused period.
- * A resume while the job is paused has the time of that pause as "despite_us".
+ * A resume while the job is paused has the time of that pause as "despite_us". "incarnation" and
+ * "revision" are the job's, and tell the row from that of a later trigger with the same key.
  */
 #include <errno.h>
 #include <stdio.h>
 
 #include "agent/cluster/uv_fitness.h"
 #include "agent/table/uv_table.h"
+#include "agent/triggers/identity.h"
 #include "agent/triggers/uv_problems.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
@@ -53,15 +55,30 @@ static struct pause read_pause_state(const struct node *n, const char *key)
     return p;
 }
 
+static bool is_trigger_newer_than_row(const struct trigger *t, const struct table_row_view *row)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct trigger_origin origin = { 0 };
+
+    if (json_parse(row->value.p, row->value.n, NULL, &doc, NULL) == 0) {
+        origin.incarnation = (uint32_t)json_count(json_root(doc), "incarnation");
+        origin.revision = (uint32_t)json_count(json_root(doc), "revision");
+    }
+    if (origin.incarnation == 0) { /* 0.6.0 or a restore has written the row */
+        return t->created_us > (row->written_ms + 1) * 1000;
+    }
+    return trigger_is_from_predecessor(origin, t->origin);
+}
+
 void triggers_load_paused_flags(const struct node *n, struct trigger_entry *x, size_t kind,
-                                int64_t after_us)
+                                const struct table_row_view *removed)
 {
     const struct pause whole = read_pause_state(n, x->name);
     char key[KEY_CAP];
 
     for (size_t i = 0; i < x->set->lists[kind].len; i++) {
         struct trigger *t = trigger_get_by_index(x->set, kind, i);
-        if (t->created_us <= after_us) {
+        if (removed != NULL && !is_trigger_newer_than_row(t, removed)) {
             continue;
         }
         const struct pause one =
@@ -176,6 +193,8 @@ static void write_pause_state(const struct triggers_one *t, const char *key, boo
     if (p.despite_us != 0) {
         json_kv_int(&w, "despite_us", p.despite_us);
     }
+    json_kv_u64(&w, "incarnation", t->job->origin.incarnation);
+    json_kv_u64(&w, "revision", t->job->origin.revision);
     json_w_end(&w);
 }
 
@@ -183,7 +202,7 @@ void triggers_set_paused(struct node *n, const struct caller *caller, struct str
                          bool paused, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
-    AUTO_BUF struct buf value = BUF_INIT(128);
+    AUTO_BUF struct buf value = BUF_INIT(256);
     struct triggers_one t;
     char key[KEY_CAP];
     struct err e = { 0 };

@@ -219,7 +219,7 @@ static void notify_job_changed(struct node *n, const struct trigger_entry *befor
             drop_rows_of_removed_triggers(n, before, now->set, k);
         }
         if (now != NULL) {
-            triggers_load_paused_flags(n, now, k, INT64_MIN);
+            triggers_load_paused_flags(n, now, k, NULL);
         }
         if (triggers_kinds[k]->changed != NULL) {
             triggers_kinds[k]->changed(n, before, now);
@@ -255,6 +255,7 @@ static struct trigger_entry *create_job_triggers(const struct job *job)
         (void)str_copy(x->name, sizeof x->name, str_of(job->name));
         x->created_us = job->created_us;
         x->updated_us = job->updated_us;
+        x->origin = (struct trigger_origin){ job_get_incarnation(job), job->revision };
         list_init(&x->behind);
     }
     mem_free(problems);
@@ -323,9 +324,9 @@ static void on_pause_row_changed(void *arg, const struct table_row_view *row,
         n, str_slice(any->key, 0, slash < 0 ? any->key.n : (size_t)slash));
     /* A row is removed only with its trigger, which this node may still have and must not resume.
      * So a removal concerns only a newer trigger with the same id. */
-    const int64_t after_us = row != NULL ? INT64_MIN : (old->written_ms + 1) * 1000;
+    const struct table_row_view *removed = row == NULL ? old : NULL;
     for (size_t k = 0; x != NULL && k < TRIGGER_KINDS_LEN; k++) {
-        triggers_load_paused_flags(n, x, k, after_us);
+        triggers_load_paused_flags(n, x, k, removed);
         if (triggers_kinds[k]->changed != NULL) {
             triggers_kinds[k]->changed(n, NULL, x);
         }

@@ -66,6 +66,7 @@ struct trigger_entry {
     const char *circle; /* a job after which this one was not started because of a cycle; or NULL */
     int64_t created_us; /* of the job */
     int64_t updated_us; /* of the job's revision */
+    struct trigger_origin origin; /* the same revision */
     struct trigger_set *set;
     struct trigger_ref *refs;
     size_t refs_len;
@@ -132,10 +133,10 @@ void triggers_normalize_schedules(struct job *job);
 
 /* -- uv_pause.c -- */
 
-/* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table, if they
- * were created after after_us. */
+/* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table. With a
+ * `removed` pause row, does so only for the triggers that are newer than that row. */
 void triggers_load_paused_flags(const struct node *n, struct trigger_entry *x, size_t kind,
-                                int64_t after_us);
+                                const struct table_row_view *removed);
 void triggers_delete_trigger_pause(const struct triggers_one *t);
 /* Removes the pause rows of a deleted job. */
 void triggers_delete_job_pauses(struct node *n, struct str job);

@@ -2,7 +2,7 @@
 #include <stdio.h>
 
 #include "agent/table/uv_table.h"
-#include "agent/triggers/uv_triggers.h"
+#include "agent/triggers/uv_triggers_internal.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_broker.h"
@@ -170,6 +170,49 @@ SCENARIO(a_new_schedule_does_not_take_the_row_of_a_deleted_one_after_a_step_back
     virtual_cluster_stop();
 }
 
+static const char *const pause_keys[] = { "job", "job/schedule/0" };
+
+static void remove_pause_row(size_t host, const char *key)
+{
+    struct table_shell *table = virtual_hosts[host].node->table;
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+
+    assert_int_equal(table_remove(table, TABLE_PAUSE, str_of(key), NULL, NULL, NULL), 0);
+    (void)virtual_be(was);
+}
+
+/* The row goes with its job, but nodes can hear of the row first. */
+SCENARIO(the_removal_of_a_pause_does_not_resume_its_schedule_whatever_the_clocks)
+{
+    for (size_t i = 0; i < 2 * ARRAY_LEN(pause_keys); i++) {
+        begin_cluster(HOSTS);
+        virtual_hosts[0].wall_off_us = i < 2 ? -STEP_US : STEP_US;
+        script_pass(90);
+        script_apply(0, SCHEDULE(""));
+        script_pause_triggers(0, pause_keys[i % 2]);
+        script_pass(SECONDS);
+        script_seen.starts = 0;
+        remove_pause_row(1, pause_keys[i % 2]);
+        script_pass(SECONDS);
+        assert_int_equal(script_seen.starts, 0);
+        virtual_cluster_stop();
+    }
+}
+
+SCENARIO(a_new_schedule_goes_on_when_the_pause_of_a_deleted_one_is_removed_after_a_step_back)
+{
+    for (size_t i = 0; i < ARRAY_LEN(pause_keys); i++) {
+        begin_cluster(1);
+        script_apply(0, SCHEDULE(""));
+        script_pause_triggers(0, pause_keys[i]);
+        recreate_job_beside_old_row(SCHEDULE(""), TABLE_PAUSE, pause_keys[i]);
+        script_pass(3);
+        remove_pause_row(0, pause_keys[i]);
+        SCRIPT_AWAIT(script_seen.starts != 0);
+        virtual_cluster_stop();
+    }
+}
+
 #define SENSOR(more) ",\"triggers\":{\"sensors\":[{\"mqtt\":\"t\",\"when\":\"value > 1\"" more "}]}"
 
 static int accept_payload(const struct virtual_execution *x, struct str payload, struct buf *output)
@@ -198,6 +241,46 @@ SCENARIO(a_new_sensor_does_not_take_the_state_of_a_deleted_one_after_a_step_back
     recreate_job_beside_old_row(SENSOR(""), TABLE_SENSOR, "job/0/t");
     publish_reading(&messages[1], "2");
     assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+static int64_t get_sensors_creation_us(void)
+{
+    return triggers_find(virtual_hosts[0].node, STR("job"))->sensors[0].common.created_us;
+}
+
+/* Writes the row of a firing that an earlier process has left, and waits until that is finished. */
+static void leave_firing(int64_t sensor_created_us)
+{
+    struct table_shell *table = virtual_hosts[0].node->table;
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+    char row[256];
+
+    (void)snprintf(row, sizeof row,
+                   "{\"key\":\"sensor:%llx\",\"job\":\"job\",\"sensor\":\"0\",\"created_us\":%lld,"
+                   "\"topic\":\"t\"}\n2",
+                   (unsigned long long)sensor_created_us, (long long)sensor_created_us);
+    assert_int_equal(table_write(table, TABLE_FIRING, STR("1/0"), str_of(row), NULL, NULL, NULL),
+                     0);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(!table_get(table_core(table), TABLE_FIRING, STR(""), STR("1/0"), NULL));
+    script_pass(3);
+}
+
+SCENARIO(a_new_sensor_does_not_take_the_waiting_firing_of_a_deleted_one_after_a_step_back)
+{
+    begin_cluster(1);
+    script_apply(0, SENSOR(""));
+    const int64_t deleted_us = get_sensors_creation_us();
+    script_delete_job(0);
+    move_all_clocks(-STEP_US);
+    script_apply(0, SENSOR(""));
+    virtual_program = accept_payload;
+    leave_firing(deleted_us);
+    assert_int_equal(script_seen.starts, 0);
+    leave_firing(get_sensors_creation_us());
+    assert_int_equal(script_seen.starts, 1);
+    virtual_program = NULL;
     virtual_cluster_stop();
 }
 

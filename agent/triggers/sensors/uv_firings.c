@@ -27,7 +27,7 @@ struct sensor_firing {
     char key[KEY_CAP];                                             /* the idempotency key */
     char row[ROW_KEY_CAP];                                         /* "": no row */
     unsigned slot;
-    int64_t created_us;       /* of the sensor */
+    int64_t created_us;       /* of the sensor; 0: an old row lacks it */
     bool is_stored;           /* the row is up to date */
     bool is_kept;             /* it was refused, and there was space for it */
     bool has_waited;          /* since the last trigger_sensor_firings_store() */
@@ -194,7 +194,7 @@ static const struct trigger_sensor_def *find_sensor(const struct sensor_firing *
     const struct trigger *t = trigger_find_by_id(triggers_find(f->firing.node, str_of(f->job)),
                                                  TRIGGER_SENSORS, str_of(f->sensor));
 
-    if (t == NULL || t->created_us > f->created_us ||
+    if (t == NULL || (f->created_us != 0 && f->created_us != t->created_us) ||
         (f->row[0] != '\0' && !is_firing_still_stored(f))) {
         return NULL;
     }
@@ -351,7 +351,7 @@ static void adopt_stored_firing(struct trigger_sensor_firings *all,
         return;
     }
     const struct trigger_sensor_message m = {
-        json_slice(v, "job"), json_slice(v, "sensor"), json_slice(v, "topic"), payload, INT64_MAX, 0
+        json_slice(v, "job"), json_slice(v, "sensor"), json_slice(v, "topic"), payload, 0, 0
     };
     struct sensor_firing *f = create_firing(all, &m);
     (void)str_copy(f->key, sizeof f->key, json_slice(v, "key"));
