@@ -93,6 +93,13 @@ static int64_t get_clock_ahead_ms(const struct node *n, const struct roster_node
     return table_read_comparison(table_core(n->table), str_of(node->name)).heard_ahead_ms;
 }
 
+int64_t roster_get_clock_ahead_ms(const struct node *n, uint32_t id)
+{
+    const struct roster_node *node = roster_find_node(n, id);
+
+    return node != NULL ? get_clock_ahead_ms(n, node) : 0;
+}
+
 /* Returns the time of the node's join by this machine's clock. */
 static int64_t get_join_time_ms(const struct node *n, const struct roster_node *node)
 {
@@ -102,9 +109,7 @@ static int64_t get_join_time_ms(const struct node *n, const struct roster_node *
 bool roster_has_newer_disk(const struct node *n, uint32_t id, struct ulid run)
 {
     const struct roster_node *node = roster_find_node(n, id);
-    const struct roster_node *entry = roster_find_node(n, ulid_node(run));
-    const int64_t created_ms =
-        (int64_t)ulid_ms(run) - (entry != NULL ? get_clock_ahead_ms(n, entry) : 0);
+    const int64_t created_ms = (int64_t)ulid_ms(run) - roster_get_clock_ahead_ms(n, ulid_node(run));
 
     return node == NULL || get_join_time_ms(n, node) > created_ms ||
            (node->first_disk != 0 && node->row.disk != node->first_disk);

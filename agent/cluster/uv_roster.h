@@ -46,6 +46,8 @@ uint64_t roster_get_version(const struct node *n);
 uint64_t roster_get_fingerprint(const struct node *n);
 /* The id of that node's data directory; 0: not known. */
 uint64_t roster_get_disk_id(const struct node *n, uint32_t id);
+/* Returns how far that node's clock is ahead of this machine's; 0 if that is not known. */
+int64_t roster_get_clock_ahead_ms(const struct node *n, uint32_t id);
 /* Has that node got another data directory after this run was created, or after this node's disk
  * last heard of it? Also true for an unknown id. */
 bool roster_has_newer_disk(const struct node *n, uint32_t id, struct ulid run);

@@ -344,9 +344,11 @@ struct run_outbox_entry {
      * the outcome that created the entry; the run may have been retried since. */
     int64_t ended_us;
     int64_t at_us; /* while waiting: time of the next try, 0 for at once; later: when it finished */
-    /* A follower: the round that the end has joined (agent/triggers/after); 0: none. Release 0.6.0
-     * drops this member, so it is written only when no member runs that release. */
-    uint64_t round;
+    /* Stored as "round". Release 0.6.0 drops it, so it is 0 while a member runs that release. */
+    union {
+        uint64_t round; /* a follower: the round that the end has joined (triggers/after), or 0 */
+        uint64_t steps; /* a pipeline: how many runs it had at its last end */
+    };
     uint32_t place;
     uint16_t attempt;
     uint16_t user_retries;

@@ -108,6 +108,85 @@ TEST(a_newer_step_stands_for_a_failed_step_and_outdates_the_end)
     assert_int_equal(v.outcome, RUN_SUCCEEDED);
 }
 
+TEST(a_repetition_stands_for_its_step_although_its_clock_was_behind)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_FAILED);
+
+    add_step(&v, "c", 9, RUN_FAILED, OWNER);
+    for (int number = 8; number >= 7; number--) {
+        const struct run_cause cause = { .step = { .root = root_id, .origin = "a" },
+                                         .run = ulid_plus(root_id, number + 1) };
+        struct run again = make_run("c", number, number == 8 ? RUN_FAILED : RUN_SUCCEEDED);
+        run_cause_text(&cause, again.cause);
+        add_run(&v, &again, OWNER);
+        assert_true(ulid_eq(pipeline_find_newest_step(&v, "c")->run.id, again.id));
+    }
+    assert_int_equal(v.retries, 2);
+    assert_int_equal(v.outcome, RUN_SUCCEEDED);
+}
+
+/* The joins d and e have run, a user has repeated b, and they have run again. Each step is from
+ * another node, and `order` numbers the orders of their ids. */
+static struct pipeline_view make_view_of_repeated_joins(unsigned order, struct ulid ids[7])
+{
+    static const struct {
+        const char *job;
+        int parent; /* -1: the root */
+    } steps[7] = { { "b", -1 }, { "c", -1 }, { "d", 0 }, { "e", 2 },
+                   { "b", 0 },  { "d", 4 },  { "e", 5 } };
+    struct pipeline_view v = { .id = root_id };
+    uint8_t times[] = { 10, 11, 12, 13, 14, 15, 16 };
+    const struct run root = make_run("a", 0, RUN_SUCCEEDED);
+
+    pipeline_add_run_record(&v, &root, OWNER);
+    for (unsigned i = 0, left = 7; i < 7; i++, order /= left, left--) {
+        struct run run = make_run(steps[i].job, 1, i == 6 ? RUN_FAILED : RUN_SUCCEEDED);
+        struct run_cause cause = { .step = { .root = root_id, .origin = "a" },
+                                   .run = steps[i].parent < 0 ? root_id : ids[steps[i].parent] };
+        run.id.b[5] = times[order % left];
+        times[order % left] = times[left - 1];
+        run.id.b[6] = (uint8_t)i;
+        run.trigger = i == 4 ? RUN_TRIGGER_API : RUN_TRIGGER_AFTER;
+        ids[i] = run.id;
+        if (steps[i].job[0] >= 'd') {
+            cause.step.inputs = (struct run_inputs){ { ids[1], cause.run }, 2, 0 };
+        }
+        run_cause_text(&cause, run.cause);
+        pipeline_add_run_record(&v, &run, OWNER);
+    }
+    pipeline_compute_state(&v);
+    return v;
+}
+
+TEST(the_newest_steps_are_the_same_whatever_the_clocks_that_made_their_ids)
+{
+    struct ulid ids[7];
+
+    for (unsigned order = 0; order < 7 * 6 * 5 * 4 * 3 * 2; order++) {
+        AUTO_VIEW struct pipeline_view v = make_view_of_repeated_joins(order, ids);
+        for (size_t i = 0; i < ARRAY_LEN(ids); i++) {
+            assert_int_equal(pipeline_find_step_by_run_id(&v, ids[i])->is_replaced,
+                             i < 4 && i != 1);
+        }
+        assert_int_equal(v.retries, 3);
+        assert_int_equal(v.outcome, RUN_FAILED);
+    }
+}
+
+/* The pipeline was cancelled with two runs, and is reopened. */
+TEST(a_step_that_was_added_ends_the_cancel_although_its_clock_was_behind)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
+    struct run root = *v.root;
+
+    root.outbox.entries[0].end = RUN_CANCELLED;
+    root.outbox.entries[0].at_us = root.created_us + 50000000;
+    root.outbox.entries[0].steps = 2;
+    add_run(&v, &root, OWNER);
+    add_step(&v, "c", 2, RUN_FAILED, OWNER);
+    assert_int_equal(v.outcome, RUN_FAILED);
+}
+
 TEST(a_step_after_another_run_hides_no_failure)
 {
     AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);

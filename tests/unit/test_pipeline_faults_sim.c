@@ -12,6 +12,8 @@
 #define ONLY_ON(node) ",\"require\":[\"node.name=" node "\"]"
 #define AFTER_JOB(more) ",\"triggers\":{\"after\":[{\"job\":\"job\"" more "}]}"
 
+enum { SKEW_US = 50 * 1000000 };
+
 static unsigned uploads; /* of outputs to replica nodes */
 
 static void begin_cluster(uint32_t nodes, const char *job, const char *step)
@@ -151,6 +153,26 @@ SCENARIO(a_refused_retry_leaves_the_pipeline_cancelled)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_refused_retry_leaves_the_pipeline_cancelled_although_a_steps_clock_was_ahead)
+{
+    begin_cluster(2, ONLY_ON("n0"), ONLY_ON("n0") AFTER_JOB(""));
+    virtual_hosts[1].wall_off_us = SKEW_US;
+    script_pass(5);
+    const struct ulid root = script_accept(1, "").id;
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_finish(0);
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    virtual_node_hand_over(&virtual_hosts[1]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[1]));
+    SCRIPT_AWAIT(cancel_pipeline(root) == ANSWER_OK);
+    assert_int_equal(await_end(0, root), RUN_CANCELLED);
+    (void)virtual_be(&virtual_hosts[0]);
+    runs_drain_node(virtual_hosts[0].node, 0, on_drained, NULL);
+    assert_int_not_equal(retry_pipeline(root), ANSWER_OK);
+    assert_int_equal(await_end(0, root), RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
 /* The first run of a batch succeeds at its second attempt, and the second run at its third. */
 static int fail_at_first(const struct virtual_execution *x, struct str payload, struct buf *output)
 {
@@ -169,6 +191,35 @@ SCENARIO(a_batch_is_retried_although_its_executors_clock_is_ahead)
     assert_int_equal(retry_pipeline(root), ANSWER_OK);
     assert_int_equal(await_end(0, root), RUN_SUCCEEDED);
     virtual_cluster_stop();
+}
+
+/* ---- edits while a pipeline runs ---- */
+
+/* While "step" runs, "last" is made to follow the root, which has ended. It belongs to the pipeline
+ * only if it existed before, as a follower of "step". */
+SCENARIO(only_a_job_that_is_older_than_the_pipeline_belongs_to_it_whatever_the_roots_clock)
+{
+    for (unsigned i = 0; i < 8; i++) {
+        const bool is_older = i % 2 == 0;
+        const size_t owner = i / 4; /* n1 takes the pipeline over */
+        begin_cluster(3, ONLY_ON("n0"), ONLY_ON("n1") AFTER_JOB(""));
+        virtual_hosts[0].wall_off_us = i % 4 < 2 ? -SKEW_US : SKEW_US;
+        script_pass(90);
+        if (is_older) {
+            script_apply_named(1, "last", ",\"triggers\":{\"after\":[{\"job\":\"step\"}]}");
+        }
+        const struct ulid root = start_step();
+        script_apply_named(1, "last", AFTER_JOB(""));
+        if (owner != 0) {
+            script_power_off(0);
+            script_take_over(owner, root);
+        }
+        virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000;
+        script_finish(1);
+        assert_int_equal(await_end(owner, root), RUN_SUCCEEDED);
+        assert_int_equal(script_seen.starts, is_older ? 3 : 2);
+        virtual_cluster_stop();
+    }
 }
 
 /* ---- backfills ---- */

@@ -189,6 +189,73 @@ static int compare_steps(const void *left, const void *right)
     return roots != 0 ? roots : ulid_cmp(a->run.id, b->run.id);
 }
 
+static bool is_cause_of_step(const struct pipeline_step *cause, const struct pipeline_step *s)
+{
+    for (size_t k = 0; k < s->place.inputs.len; k++) {
+        if (ulid_eq(cause->run.id, s->place.inputs.runs[k])) {
+            return true;
+        }
+    }
+    return ulid_eq(cause->run.id, s->parent);
+}
+
+/* Is `other` from the same trigger as `s`, with inputs that come earlier in the view? The ids of
+ * one node are in the true order already. */
+static bool has_older_inputs(const struct pipeline_view *v, const struct pipeline_step *other,
+                             const struct pipeline_step *s)
+{
+    const struct run_inputs *theirs = &other->place.inputs;
+    const struct run_inputs *ours = &s->place.inputs;
+
+    if (other->follower != s->follower || theirs->len != ours->len ||
+        ulid_node(other->run.id) == ulid_node(s->run.id)) {
+        return false;
+    }
+    for (size_t k = 0; k < ours->len; k++) {
+        const struct pipeline_step *a = pipeline_find_step_by_run_id(v, theirs->runs[k]);
+        const struct pipeline_step *b = pipeline_find_step_by_run_id(v, ours->runs[k]);
+        if (a == NULL || b == NULL || a->follower != b->follower) {
+            return false;
+        }
+        if (a != b) {
+            return a < b;
+        }
+    }
+    return theirs->retries < ours->retries;
+}
+
+/* Must one of the steps from `first` on come before `s`? */
+static bool has_earlier_step(const struct pipeline_view *v, const struct pipeline_step *first,
+                             const struct pipeline_step *s)
+{
+    for (const struct pipeline_step *other = first; other < v->steps + v->len; other++) {
+        if (is_cause_of_step(other, s) || has_older_inputs(v, other, s)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Sorts by id. But ids are from clocks, which differ between nodes. So a step also comes after its
+ * parent, its inputs, and the steps of its trigger that had older inputs. */
+static void sort_steps(struct pipeline_view *v)
+{
+    struct pipeline_step *const end = v->steps + v->len;
+
+    qsort(v->steps, v->len, sizeof v->steps[0], compare_steps);
+    for (struct pipeline_step *at = v->steps; at < end; at++) {
+        struct pipeline_step *next = at;
+        while (next < end && has_earlier_step(v, at, next)) {
+            next++;
+        }
+        if (next != at && next != end) { /* only damaged records make a circle */
+            const struct pipeline_step moved = *next;
+            memmove(at + 1, at, (size_t)(next - at) * sizeof *at);
+            *at = moved;
+        }
+    }
+}
+
 /* Has a user repeated a step that had other inputs than `s`, and so is older? */
 static bool repeats_older_step(const struct pipeline_step *newer, const struct pipeline_step *s)
 {
@@ -220,10 +287,8 @@ static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_
 static bool has_current_step_before(const struct pipeline_view *v, const struct pipeline_step *join,
                                     const char *job)
 {
-    for (const struct pipeline_step *s = v->steps; s < v->steps + v->len; s++) {
-        /* The parent came first, even if its node's clock gave it a later id. */
-        if ((s < join ? !s->is_replaced : ulid_eq(s->run.id, join->parent)) &&
-            strcmp(s->run.job, job) == 0) {
+    for (const struct pipeline_step *s = v->steps; s < join; s++) {
+        if (!s->is_replaced && strcmp(s->run.job, job) == 0) {
             return true;
         }
     }
@@ -251,11 +316,9 @@ static bool infer_replaced_input(const struct pipeline_view *v, const struct pip
     return parent != NULL && parent->is_replaced;
 }
 
-/* Returns true if the step has become outdated. */
-static bool mark_step_if_outdated(const struct pipeline_view *v, struct pipeline_step *s)
+static void mark_step_if_outdated(const struct pipeline_view *v, struct pipeline_step *s)
 {
     const struct run_inputs *inputs = &s->place.inputs;
-    const bool was_outdated = s->is_outdated;
     uint32_t retries = 0;
 
     s->has_replaced_input = inputs->len == 0 && infer_replaced_input(v, s);
@@ -266,27 +329,13 @@ static bool mark_step_if_outdated(const struct pipeline_view *v, struct pipeline
     }
     s->is_outdated = s->has_replaced_input || retries > inputs->retries;
     s->is_replaced = s->is_repeated || s->is_outdated;
-    INSIST(s->is_outdated || !was_outdated);
-    return s->is_outdated != was_outdated;
 }
 
-/* An input has a later id than its step if its node's clock was ahead, so one pass may not do. */
 static void mark_replaced_steps(struct pipeline_view *v)
 {
-    struct pipeline_step *const end = v->steps + v->len;
-    bool has_changed = true;
-
-    for (struct pipeline_step *s = v->steps; s < end; s++) {
-        s->is_repeated = s->is_outdated = false;
-    }
-    for (struct pipeline_step *s = v->steps; s < end; s++) {
-        s->is_replaced = s->is_repeated = has_newer_step(v, s);
-    }
-    while (has_changed) {
-        has_changed = false;
-        for (struct pipeline_step *s = v->steps; s < end; s++) {
-            has_changed = mark_step_if_outdated(v, s) || has_changed;
-        }
+    for (struct pipeline_step *s = v->steps; s < v->steps + v->len; s++) {
+        s->is_repeated = has_newer_step(v, s);
+        mark_step_if_outdated(v, s);
     }
 }
 
@@ -391,8 +440,14 @@ static bool is_unchanged_since_cancel(const struct pipeline_view *v)
 {
     const struct run_outbox_entry *e = v->entry;
 
-    return e != NULL && e->state == RUN_OUTBOX_WAITING && e->end == RUN_CANCELLED &&
-           v->retries == e->user_retries && v->steps[v->len - 1].run.created_us <= e->at_us;
+    if (e == NULL || e->state != RUN_OUTBOX_WAITING || e->end != RUN_CANCELLED ||
+        v->retries != e->user_retries) {
+        return false;
+    }
+    if (e->steps == 0) { /* a member ran 0.6.0 at the end, so only the clocks can tell */
+        return v->steps[v->len - 1].run.created_us <= e->at_us;
+    }
+    return v->len <= e->steps;
 }
 
 void pipeline_compute_state(struct pipeline_view *v)
@@ -400,7 +455,7 @@ void pipeline_compute_state(struct pipeline_view *v)
     bool has_owned_work = false;
 
     if (v->len > 1) {
-        qsort(v->steps, v->len, sizeof v->steps[0], compare_steps);
+        sort_steps(v);
     }
     v->root = v->len != 0 && ulid_eq(v->steps[0].run.id, v->id) ? &v->steps[0].run : NULL;
     v->entry = v->root != NULL ? run_find_pipeline_entry(v->root) : NULL;

@@ -5,7 +5,7 @@
  *
  *   end, at_us     the state in which the pipeline ended, and when
  *   user_retries   pipeline_view.retries at that end
- *   cancel_scope, continuations: see struct run_outbox_entry
+ *   cancel_scope, continuations, steps: see struct run_outbox_entry
  */
 #ifndef AGENT_TRIGGERS_PIPELINES_PIPELINE_H
 #define AGENT_TRIGGERS_PIPELINES_PIPELINE_H
@@ -42,7 +42,7 @@ struct pipeline_step {
 /* The winning records of a pipeline's runs. A batch is one step. */
 struct pipeline_view {
     struct ulid id;
-    struct pipeline_step *steps; /* pipeline_compute_state() sorts: root, then oldest first */
+    struct pipeline_step *steps; /* pipeline_compute_state() sorts: root, then causes first */
     size_t len, cap;
     bool is_over_limit;
     bool is_exhaustive; /* no other node can have further records */

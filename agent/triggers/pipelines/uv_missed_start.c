@@ -2,8 +2,11 @@
  * A run gets its outbox entries when it ends. So a job can wait for a start that no entry will
  * cause: that job or a branch was edited since, or a retry was known only to a missing node.
  */
+#include "agent/cluster/uv_fitness.h"
+#include "agent/cluster/uv_roster.h"
 #include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
+#include "common/sys/sys.h"
 
 struct search {
     struct node *node;
@@ -87,14 +90,23 @@ static void check_join_dependency(struct search *x, const struct trigger_entry *
     }
 }
 
+/* Returns when the run was created, by the clock that dates jobs. */
+static int64_t convert_creation_time_us(const struct node *n, const struct run *run)
+{
+    const int64_t here_us =
+        run->created_us - roster_get_clock_ahead_ms(n, ulid_node(run->id)) * 1000;
+
+    return here_us + fitness_get_schedule_time_us(n) - sys_wall_us();
+}
+
 /* A job that is older than the pipeline belongs to it, even if an edit has moved its trigger. A
  * further trigger may have been added, and then applies only to later ends. */
 static void note_expected_job(void *arg, struct trigger_entry *job, const char *origin)
 {
     struct search *x = arg;
 
-    if (job->created_us < x->view->root->created_us && job->set->after_len == 1 &&
-        pipeline_find_newest_step(x->view, job->name) == NULL) {
+    if (job->created_us < convert_creation_time_us(x->node, x->view->root) &&
+        job->set->after_len == 1 && pipeline_find_newest_step(x->view, job->name) == NULL) {
         INSIST(buf_add(&x->expected, job->name, RUN_JOB_CAP) == 0);
     }
 }

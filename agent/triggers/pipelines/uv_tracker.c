@@ -243,6 +243,7 @@ static void mark_pipeline_ended(void *arg, bool is_replicated)
     e[0].cancel_scope = e[0].cancel_scope != 0 ? e[0].cancel_scope : v->keeps_cancel;
     e[0].at_us = v->keeps_cancel ? e[0].at_us : sys_wall_us();
     e[0].user_retries = (uint16_t)v->retries;
+    e[0].steps = cluster_supports_protocol(t->node, PROTOCOL_0_7) ? v->len : 0;
     const uint16_t number = (uint16_t)(v->retries + e[0].continuations);
     e[1] = (struct run_outbox_entry){ .kind = RUN_OUTBOX_FOLLOWER,
                                       .role = RUN_ROLE_ENDING,
