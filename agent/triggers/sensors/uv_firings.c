@@ -15,6 +15,7 @@ enum {
     ROW_MAX = 64 * 1024,
     ROW_KEY_CAP = 24,
     KEY_CAP = 40,
+    PAUSE_SPREAD_MS = 3000, /* for a pause to reach all nodes, and their last claims to arrive */
 };
 
 struct sensor_firing {
@@ -28,6 +29,7 @@ struct sensor_firing {
     char row[ROW_KEY_CAP];                                         /* "": no row */
     unsigned slot;
     int64_t created_us;       /* of the sensor; 0: an old row lacks it */
+    uint64_t paused_ms;       /* when it first met the present pause; 0: there is none */
     bool is_stored;           /* the row is up to date */
     bool is_kept;             /* it was refused, and there was space for it */
     bool has_waited;          /* since the last trigger_sensor_firings_store() */
@@ -217,6 +219,22 @@ static void skip_firing(void *arg, enum answer_code code, const struct run *run)
     end_firing(f);
 }
 
+/* A second node can have a stored firing, and submit it before it hears of the pause. */
+static void begin_skip(struct sensor_firing *f)
+{
+    struct node *n = f->firing.node;
+    const uint64_t now_ms = loop_now_ms(n->loop);
+
+    if (f->paused_ms == 0) {
+        f->paused_ms = now_ms;
+    }
+    if (f->row[0] != '\0' && now_ms - f->paused_ms < PAUSE_SPREAD_MS) {
+        runs_firing_postpone(&f->firing, "");
+        return;
+    }
+    runs_find_by_idempotency_key(n, f->firing.try_scope, str_of(f->key), skip_firing, f);
+}
+
 static void prepare_firing(struct runs_firing *firing)
 {
     struct sensor_firing *f = (struct sensor_firing *)firing;
@@ -227,10 +245,10 @@ static void prepare_firing(struct runs_firing *firing)
         return;
     }
     if (def->common.paused && f->missed.count == 0) {
-        runs_find_by_idempotency_key(firing->node, firing->try_scope, str_of(f->key), skip_firing,
-                                     f);
+        begin_skip(f);
         return;
     }
+    f->paused_ms = 0;
     struct runs_submit_args s = {
         .payload = f->payload,
         .cause = { .trigger = str_of(def->name), .topic = f->topic, .missed = f->missed },
