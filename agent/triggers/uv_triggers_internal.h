@@ -66,6 +66,7 @@ struct trigger_entry {
     const char *circle; /* a job after which this one was not started because of a cycle; or NULL */
     int64_t created_us; /* of the job */
     int64_t updated_us; /* of the job's revision */
+    struct trigger_origin origin; /* the same revision */
     struct trigger_set *set;
     struct trigger_ref *refs;
     size_t refs_len;
@@ -132,10 +133,10 @@ void triggers_normalize_schedules(struct job *job);
 
 /* -- uv_pause.c -- */
 
-/* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table, if they
- * were created after after_us. */
+/* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table. With a
+ * `removed` pause row, does so only for the triggers that are newer than that row. */
 void triggers_load_paused_flags(const struct node *n, struct trigger_entry *x, size_t kind,
-                                int64_t after_us);
+                                const struct table_row_view *removed);
 void triggers_delete_trigger_pause(const struct triggers_one *t);
 /* Removes the pause rows of a deleted job. */
 void triggers_delete_job_pauses(struct node *n, struct str job);
@@ -228,6 +229,16 @@ bool triggers_is_backfill(const struct run *run);
 /* Has the schedule fired, missed or skipped this planned time, as far as this node knows? */
 bool triggers_is_schedule_past(const struct node *n, const char *job,
                                const struct trigger_schedule *s, int64_t planned_us);
+static inline struct trigger_origin triggers_get_run_origin(const struct run *run)
+{
+    return (struct trigger_origin){ run->incarnation, run->revision };
+}
+/* Like runs_find_by_idempotency_key(), for the run that the schedule has fired at that time. Passes
+ * over the runs of deleted schedules. */
+typedef void triggers_run_fn(void *arg, enum answer_code code, const struct run *run);
+void triggers_find_scheduled_run(struct node *n, struct scope *scope, const char *job,
+                                 const struct trigger_schedule *s, int64_t planned_us,
+                                 triggers_run_fn *fn, void *arg);
 
 /* Watches TABLE_SCHEDULE for schedules' last firings ("JOB/SCHEDULE"), with the node as arg. */
 table_watch_fn triggers_on_schedule_row_changed;
