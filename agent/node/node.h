@@ -139,6 +139,8 @@ void node_self_json(struct node *n, struct json_w *w);           /* Node */
 void node_status(struct node *n, answer_text_fn *fn, void *arg); /* Status */
 /* A Status that counts only the jobs whose names begin with the prefix. */
 void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, void *arg);
+/* Appends `text`, which is a Profile or a ProfileList, with each profile's ranking. */
+void node_write_rankings(struct node *n, struct str text, struct buf *out);
 /* Appends {"caches": […]}: this node's of that job and that name, where empty means any. With
  * `forget`, which needs a job, no later run finds them. -Exxx: the launcher is not there. */
 int node_caches(struct node *n, struct str job, struct str name, bool forget, struct buf *out);

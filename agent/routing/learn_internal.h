@@ -205,6 +205,8 @@ void route_offsets_release(struct route_offsets *o);
 void route_offsets_keep_departed(const struct route_entry *e);
 
 /* -- learn_model.c -- */
+/* Remembers a node's kind, unless that is 0. Returns NULL for a node without rows and health. */
+struct route_node *route_learn_note_kind(struct route_learn *l, struct str name, uint32_t kind);
 void route_shift_sums(struct route_sums *s, double shift); /* adds `shift` to each y */
 /* ROUTE_CLASS_TIME is the time without the offsets of kinds and nodes. It needs a fitted model. */
 enum route_response { ROUTE_TIME, ROUTE_CLASS_TIME, ROUTE_CPU };

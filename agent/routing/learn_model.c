@@ -318,16 +318,24 @@ static uint64_t to_us(double seconds)
     return us >= 1e15 ? 1000000000000000U : us >= 1 ? (uint64_t)(int64_t)(us + 0.5) : 1;
 }
 
+struct route_node *route_learn_note_kind(struct route_learn *l, struct str name, uint32_t kind)
+{
+    struct route_node *node = map_get(&l->by_node, name);
+
+    if (node != NULL && kind != 0 && node->kind != kind) {
+        node->kind = kind;
+        l->kinds_version++;
+    }
+    return node;
+}
+
 /* Remembers the kinds of the candidates' nodes. nodes[i] gets the node of candidate i, or NULL. */
 static void note_kinds(struct route_learn *l, const struct route_candidate *candidates, size_t len,
                        const struct route_node *nodes[NODES_AT_HAND])
 {
     for (size_t i = 0; i < len; i++) {
-        struct route_node *node = map_get(&l->by_node, candidates[i].node);
-        if (node != NULL && candidates[i].kind != 0 && node->kind != candidates[i].kind) {
-            node->kind = candidates[i].kind;
-            l->kinds_version++;
-        }
+        const struct route_node *node =
+            route_learn_note_kind(l, candidates[i].node, candidates[i].kind);
         if (i < NODES_AT_HAND) {
             nodes[i] = node;
         }

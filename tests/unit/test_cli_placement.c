@@ -27,13 +27,17 @@ TEST(a_profile_names_nodes_and_its_counts_agree)
 {
     assert_prints(
         cli_view_profile,
-        "{'job':'encrypt','revision':2,'runs':28,'usual_size_bytes':102400,'classes':["
-        "{'brand':'Core 2','seconds':4.7,'spread':1.3,'revision_runs':1,'nodes':[{'node':'old'}]},"
-        "{'brand':'Xeon','seconds':0.34,'spread':1.02,'runs':57,'revision_runs':25,"
-        "'earlier_runs':41,'features':{'aes':true},'nodes':[{'node':'new-1'},{'node':'new-2'}]},"
-        "{'brand':'Xeon','seconds':0.38,'spread':1.1,'revision_runs':2,"
-        "'nodes':[{'node':'nosha'}]}]}",
+        "{'job':'encrypt','revision':2,'runs':28,'usual_size_bytes':102400,"
+        "'finding':'It runs best on new-1, new-2.',"
+        "'classes':[{'revision_runs':3},{'revision_runs':25,'earlier_runs':41}],'ranking':["
+        "{'brand':'Xeon','seconds':0.34,'revision_runs':25,'earlier_runs':41,"
+        "'comparison':'best','nodes':[{'node':'new-1'},{'node':'new-2'}]},"
+        "{'brand':'Xeon','seconds':0.38,'revision_runs':2,"
+        "'comparison':'no clear difference','nodes':[{'node':'nosha'}]},"
+        "{'brand':'Core 2','seconds':4.7,'revision_runs':1,"
+        "'comparison':'14 x as long; lacks aes','nodes':[{'node':'old'}]}]}",
         "encrypt, revision 2: 28 runs (+41 of earlier revisions)\n"
+        "It runs best on new-1, new-2.\n"
         "TIME is for its usual size of 100 KiB, on an idle node.\n\n"
         "NODES           TIME  AGAINST THE BEST             RUNS  PROCESSOR\n"
         "new-1, new-2  340 ms  best                     25 (+41)  Xeon\n"
@@ -53,16 +57,17 @@ TEST(an_untidy_profile)
 {
     const char *json =
         "{'job':'j','revision':2,'runs':16,'classes':["
-        "{'brand':'X','runs':0,'failures':3,'nodes':[{'node':'broken'}]},"
-        "{'seconds':1,'revision_runs':7,'nodes':[{'node':'sold'}]},"
-        "{'brand':'X','seconds':2,'revision_runs':50,'nodes':[{'node':'ip-10-0-0-11'},"
-        "{'node':'ip-10-0-0-12'},{'node':'z'}]}]}";
+        "{'runs':0,'failures':3,'nodes':[{'node':'broken'}]},{'revision_runs':57}],'ranking':["
+        "{'seconds':1,'revision_runs':7,'comparison':'no such node is up','nodes':[{'node':'sold'}]},"
+        "{'brand':'X','seconds':2,'revision_runs':50,'comparison':'best','nodes':["
+        "{'node':'ip-10-0-0-11'},{'node':'ip-10-0-0-12'},{'node':'z'}]},"
+        "{'brand':'X','comparison':'no time measured','nodes':[{'node':'broken'}]}]}";
 
     assert_prints(cli_view_profile, json, "j, revision 2: 57 runs\n");
     assert_prints(cli_view_profile, json,
-                  "sold                     1.00 s  no such node is left     7\n"
-                  "ip-10-0-0-11 and 2 more  2.00 s  best                    50  X\n"
-                  "broken                        -  no time measured         0  X\n");
+                  "sold                     1.00 s  no such node is up     7\n"
+                  "ip-10-0-0-11 and 2 more  2.00 s  best                  50  X\n"
+                  "broken                        -  no time measured       0  X\n");
     assert_prints(cli_view_profile, json, "failed  on broken: 3 of");
 }
 

@@ -1,6 +1,19 @@
 /* Learned job profiles, advice, and where a job's run would be placed now. */
 #include "agent/api/api_internal.h"
 
+static void send_with_rankings(struct api_call *c, struct buf *profiles)
+{
+    struct buf b = BUF_INIT(API_JSON_MAX);
+
+    if (buf_error(profiles) != 0) {
+        api_send_json(c, 200, profiles); /* it reports the error */
+        return;
+    }
+    node_write_rankings(c->api->node, buf_str(profiles), &b);
+    buf_release(profiles);
+    api_send_json(c, 200, &b);
+}
+
 void api_profile_list(struct api_call *c)
 {
     struct buf b = BUF_INIT(API_JSON_MAX);
@@ -8,14 +21,20 @@ void api_profile_list(struct api_call *c)
     struct err e;
     char wanted[RUN_JOB_CAP] = "";
     bool classes = false;
+    bool ranking = false;
 
-    if (api_query_flag(c->head->query, "classes", &classes, &e) != 0) {
+    if (api_query_flag(c->head->query, "classes", &classes, &e) != 0 ||
+        api_query_flag(c->head->query, "ranking", &ranking, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
         return;
     }
     json_w_init(&w, &b, false);
     learn_profiles_json(c->api->node, str_of(api_tenant_jobs(c, wanted)), classes, &w);
-    api_send_json(c, 200, &b);
+    if (ranking) {
+        send_with_rankings(c, &b);
+    } else {
+        api_send_json(c, 200, &b);
+    }
 }
 
 void api_profile_get(struct api_call *c)
@@ -29,7 +48,7 @@ void api_profile_get(struct api_call *c)
         api_fail(c, 404, "unknown_profile", "no run of '%s' has ended yet", c->param);
         return;
     }
-    api_send_json(c, 200, &b);
+    send_with_rankings(c, &b);
 }
 
 void api_advice(struct api_call *c)

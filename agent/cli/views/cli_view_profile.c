@@ -1,13 +1,8 @@
 /* Views of what was learned from runs: the list of profiles, and the profile of one job. */
-#include <math.h>
-
 #include "agent/cli/cli_internal.h"
-#include "common/insist.h"
 
 /* The names of a class's nodes are listed up to this width; further nodes are counted. */
 enum { NAMES_WIDTH = 20 };
-/* Times within this factor count as equal, as in the dashboard (agent/ui/learned.js). */
-static const double equal_within = 1.15;
 
 void cli_view_profiles(struct cli_view *v, const struct json *root)
 {
@@ -91,47 +86,6 @@ static void slower_image(struct cli_view *v, const struct json *slower)
                   cli_json_num(slower, "previous_runs"));
 }
 
-/* Only a node of the cluster supplies a class's brand. */
-static bool is_class_gone(const struct json *classes, const struct json *class_)
-{
-    JSON_EACH (other, classes) {
-        if (!cli_json_null(other, "brand")) {
-            return cli_json_null(class_, "brand");
-        }
-    }
-    return false;
-}
-
-static double rank_class(const struct json *class_)
-{
-    const double seconds = cli_json_num(class_, "seconds");
-
-    return seconds > 0 ? seconds : INFINITY;
-}
-
-/* Appends how a class compares with the fastest. A difference counts only if it exceeds the errors
- * of both times. */
-static void add_comparison(struct buf *out, const struct json *class_, const struct json *best)
-{
-    static const char *const instruction_sets[] = { "aes", "sha", "avx2", "avx512" };
-    const double ratio = rank_class(class_) / rank_class(best);
-    const struct json *features = json_get(best, "features");
-    const char *between = "; lacks ";
-
-    if (ratio < equal_within * cli_json_num(class_, "spread") * cli_json_num(best, "spread")) {
-        (void)buf_adds(out, "no clear difference");
-        return;
-    }
-    (void)buf_addf(out, "%.*f x as long", ratio < 10 ? 1 : 0, ratio);
-    for (size_t i = 0; i < ARRAY_LEN(instruction_sets); i++) {
-        const char *name = instruction_sets[i];
-        if (json_flag(features, name) && !json_flag(json_get(class_, "features"), name)) {
-            (void)buf_addf(out, "%s%s", between, name);
-            between = ", ";
-        }
-    }
-}
-
 /* Prints the title, whose counts are the sums of the table's. */
 static void print_title(struct cli_view *v, const struct json *root)
 {
@@ -151,53 +105,44 @@ static void print_title(struct cli_view *v, const struct json *root)
     if (cli_json_num(root, "runs") > runs) {
         (void)buf_addf(&b, ", and %.0f without a measured time", cli_json_num(root, "runs") - runs);
     }
+    if (json_given(root, "finding") != NULL) {
+        (void)buf_addc(&b, '\n');
+        cli_text_safe(&b, json_slice(root, "finding"));
+    }
     (void)buf_addf(&b, "\nTIME is for its usual size of %s, on an idle node.",
                    CLI_BYTES_AT(root, "usual_size_bytes"));
     cli_text_paragraph(v->out, buf_cstr(&b), v->width);
     (void)buf_addc(v->out, '\n');
 }
 
-static void add_class_row(struct cli_table *t, const struct json *class_, struct str comparison)
+static void add_rank(struct cli_table *t, const struct json *rank)
 {
     AUTO_BUF struct buf names = BUF_INIT(512);
-    const double earlier = cli_json_num(class_, "earlier_runs");
+    const double earlier = cli_json_num(rank, "earlier_runs");
 
-    add_node_names(&names, class_, false);
+    add_node_names(&names, rank, false);
     cli_table_cell(t, CLI_BOLD, buf_str(&names));
-    cli_table_text(t, str_of(CLI_SECONDS(cli_json_measure(class_, "seconds"))));
-    cli_table_cell(t, CLI_PLAIN, comparison);
+    cli_table_text(t, str_of(CLI_SECONDS(cli_json_measure(rank, "seconds"))));
+    cli_table_text(t, json_slice(rank, "comparison"));
     if (earlier > 0) {
-        cli_table_cellf(t, CLI_PLAIN, "%.0f (+%.0f)", cli_json_num(class_, "revision_runs"),
-                        earlier);
+        cli_table_cellf(t, CLI_PLAIN, "%.0f (+%.0f)", cli_json_num(rank, "revision_runs"), earlier);
     } else {
-        cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(class_, "revision_runs"));
+        cli_table_cellf(t, CLI_PLAIN, "%.0f", cli_json_num(rank, "revision_runs"));
     }
-    cli_table_cell(t, CLI_DIM, json_slice(class_, "brand"));
+    cli_table_cell(t, CLI_DIM, json_slice(rank, "brand"));
 }
 
-/* Prints a row for each node class, the fastest first. */
-static void print_classes(struct cli_view *v, const struct json *classes)
+static void print_ranking(struct cli_view *v, const struct json *root)
 {
     static const char *const heads[] = { "NODES",  ">TIME",      "AGAINST THE BEST",
                                          ">2RUNS", "1PROCESSOR", NULL };
-    const struct json *best = NULL;
-    const struct json *c = NULL;
+    /* A node of the previous release ranks nothing. */
+    const char *key = json_get(root, "ranking") != NULL ? "ranking" : "classes";
     struct cli_table t;
 
     cli_table_init(&t, heads);
-    while ((c = cli_next_by_rank(classes, c, rank_class)) != NULL) {
-        AUTO_BUF struct buf comparison = BUF_INIT(512);
-        if (is_class_gone(classes, c)) {
-            (void)buf_adds(&comparison, "no such node is left");
-        } else if (isinf(rank_class(c))) {
-            (void)buf_adds(&comparison, "no time measured");
-        } else if (best == NULL) {
-            best = c;
-            (void)buf_adds(&comparison, "best");
-        } else {
-            add_comparison(&comparison, c, best);
-        }
-        add_class_row(&t, c, buf_str(&comparison));
+    JSON_EACH (rank, json_list(root, key)) {
+        add_rank(&t, rank);
     }
     cli_table_finish(&t, v);
 }
@@ -291,7 +236,7 @@ void cli_view_profile(struct cli_view *v, const struct json *root)
         return;
     }
     print_title(v, root);
-    print_classes(v, json_list(root, "classes"));
+    print_ranking(v, root);
     limits(v, root);
     failures(v, root);
     slower_image(v, json_get(root, "slower_image"));

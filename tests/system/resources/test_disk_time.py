@@ -46,6 +46,24 @@ def test_a_known_jobs_readers_take_turns_and_say_so(node):
     assert count_most_at_once(runs) <= 4
 
 
+def test_a_profile_names_the_slower_disk(disk, image_tar):
+    with slow_disk.mounted(1000) as quick, contextlib.closing(Cluster(names=())) as c:
+        for name, directory in ("slow", disk), ("quick", quick):
+            c.add(name, volumes__data=f"{directory}, read-only").cli("push", image_tar)
+        c.whole()
+        put_job(c["slow"], "scan", reader(8))
+        c.knows("scan")
+        for name, other in ("slow", "quick"), ("quick", "slow"):
+            c[name].cli("drain", other)
+            for _ in range(5):
+                run_to_success(c[name], "scan")
+            c[name].cli("drain", other, "--resume")
+        wait_until("all runs are learned",
+                   lambda: c["slow"].http("GET", "/v1/profiles/scan").json()["runs"] == 10)
+        text = c["slow"].cli("profile", "scan").stdout.decode()
+        assert "It runs best on quick: " in text and "as on slow, with a faster disk." in text, text
+
+
 def test_a_new_jobs_runs_that_time_out_on_one_disk_run_again_in_turns(node):
     put_job(node, "scan", reader(20, timeout="3500ms"))
     batch = submit_batch(node, "scan", 2)
