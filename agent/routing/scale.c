@@ -189,7 +189,8 @@ static int compare_options(const void *left, const void *right)
     return order != 0 ? order : str_cmp(a->pool->name, b->pool->name);
 }
 
-/* Work with few pools to choose from goes first, and large runs go before small runs. */
+/* Work with few pools to choose from goes first, then work that names its pools: any work seems to
+ * fit a pool that was never seen. Large runs go before small runs. */
 static int compare_demands(const void *left, const void *right)
 {
     const struct demand *d = left, *e = right;
@@ -197,6 +198,7 @@ static int compare_demands(const void *left, const void *right)
     const struct plan *p = d->plan;
     const uint64_t keys[][2] = {
         { d->options_len, e->options_len },
+        { b->names_pools, a->names_pools },
         { d->is_new_job, e->is_new_job },
         { d->options_len != 0 ? d->options[0].starts : 0,
           e->options_len != 0 ? e->options[0].starts : 0 },

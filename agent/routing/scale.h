@@ -56,6 +56,7 @@ struct route_scale_work {
      */
     const uint64_t *pool_us;
     const uint64_t *machine_us;
+    bool names_pools; /* it has a requirement on `pool`, so it is not just guessed to fit there */
     uint64_t measured_pools; /* bit i: the job has run on the kind of pool i */
 };
 

@@ -129,6 +129,8 @@ const char *runs_find_fitting_absent_node(const struct node *n,
                                           const struct route_request *request);
 /* The same for a pool. A pool that can grow is preferred. */
 const char *runs_find_fitting_pool(const struct node *n, const struct route_request *request);
+/* Does the run have a requirement on `pool` that a node without a pool fails? */
+bool runs_does_ask_for_pool(const struct route_request *request);
 bool runs_could_absent_machine_take(const struct node *n, const struct route_request *request);
 bool runs_can_fitting_pool_grow(const struct node *n, const struct route_request *request);
 /* For a run that nothing fits. If it requires a remembered pool, writes what that pool's machine

@@ -50,7 +50,7 @@ const char *runs_find_fitting_absent_node(const struct node *n, const struct rou
 }
 
 /* Nothing is known of a pool that was never seen, so only the runs that ask for it wait for it. */
-static bool does_run_ask_for_pool(const struct route_request *request)
+bool runs_does_ask_for_pool(const struct route_request *request)
 {
     for (size_t i = 0; i < request->require_len; i++) {
         if (runs_is_requirement_about(request->require[i], RUNS_POOL_LABEL) &&
@@ -72,7 +72,7 @@ const char *runs_find_fitting_pool(const struct node *n, const struct route_requ
 
     for (size_t i = 0; i < n->pools->len; i++) {
         const struct runs_pool *pool = n->pools->v[i];
-        if ((pool->machine != NULL || (pool->maximum != 0 && does_run_ask_for_pool(request))) &&
+        if ((pool->machine != NULL || (pool->maximum != 0 && runs_does_ask_for_pool(request))) &&
             runs_pools_could_take(pool, request)) {
             if (can_pool_grow(n, pool)) {
                 return pool->name;
@@ -98,7 +98,7 @@ bool runs_can_fitting_pool_grow(const struct node *n, const struct route_request
 
 bool runs_explain_unfit_pool(const struct node *n, const struct route_request *request, char *why)
 {
-    for (size_t i = 0; does_run_ask_for_pool(request) && i < n->pools->len; i++) {
+    for (size_t i = 0; runs_does_ask_for_pool(request) && i < n->pools->len; i++) {
         const struct runs_pool *pool = n->pools->v[i];
         struct route_verdict verdict;
         struct route_decision decision;

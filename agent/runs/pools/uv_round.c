@@ -89,6 +89,7 @@ static struct route_scale_work *read_kind(struct runs_round *r, const struct jso
 
     *work = (struct route_scale_work){ .runs = get_number(json_get(kind, "runs")),
                                        .each = read_amount(kind),
+                                       .names_pools = json_flag(kind, "names_pools"),
                                        .pool_us = times_us,
                                        .machine_us = times_us + r->scaling.pools_len };
     for (const struct json *v = json_first(kind, "measured"); v != NULL; v = v->next) {

@@ -299,6 +299,7 @@ static void write_kind(struct report *r, size_t index, struct json_w *w)
     json_kv_u64(w, "runs", kind->runs != 0 ? count_startable_runs(r, run, kind) : 0);
     write_amount(&each, w);
     json_kv_bool(w, "prefers", request.prefer_len != 0);
+    json_kv_bool(w, "names_pools", runs_does_ask_for_pool(&request));
     json_kv_arr(w, "measured");
     for (size_t i = 0; i < r->pools_len; i++) {
         if (r->candidates[i].learned.kind.runs > 0) {
