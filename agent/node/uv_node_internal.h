@@ -131,6 +131,8 @@ struct status *node_published_new(struct node *n);
 void node_published_tick(struct node *n); /* publishes the rows if they may have changed */
 /* Returns when one of this node's warnings began, or 0 if it is too new to be known. */
 int64_t node_published_since_us(const struct node *n, enum row_warning bit);
+/* The runs that wait here, as last published. The queue itself has only a part of each batch. */
+uint64_t node_published_get_queued(const struct node *n);
 void node_published_set_store(struct row_published *t, const struct job_store_stats *stats);
 void node_published_set_images(struct row_published *t, struct node *n);
 

@@ -209,6 +209,11 @@ int64_t node_published_since_us(const struct node *n, enum row_warning bit)
     return (s->row.warnings & bit) != 0 ? s->warning_since_us[__builtin_ctz(bit)] : 0;
 }
 
+uint64_t node_published_get_queued(const struct node *n)
+{
+    return n->status != NULL ? n->status->row.by_state[RUN_QUEUED] : 0;
+}
+
 void node_published_tick(struct node *n)
 {
     struct job_store_counters store;
@@ -372,7 +377,7 @@ static void load_write(struct json_w *w, const struct member_rows *m)
     json_kv_real(w, "cpus_reserved", m->load.cpu.held_milli / 1000.0, 3);
     json_kv_u64(w, "running", m->load.running);
     json_kv_u64(w, "active", m->load.active);
-    json_kv_u64(w, "queued", m->load.queued);
+    json_kv_u64(w, "queued", m->has_reported ? m->reported.by_state[RUN_QUEUED] : m->load.queued);
 }
 
 const char *node_member_address(const struct member *m, char dst[NODE_ADDRESS_CAP])

@@ -61,11 +61,9 @@ static const char *state_of(const struct node *n)
 static void brief_write(struct node *n, struct json_w *w)
 {
     const struct facts_size *capacity = capacity_size_of(executor_capacity(n));
-    struct job_counts counts;
     char address[SETTINGS_TEXT_MAX];
     char id[17];
 
-    job_core_counts(runs_get_queue(n), &counts);
     (void)snprintf(id, sizeof id, "%08x", n->id32);
     json_kv_cstr(w, "name", n->settings.node.name);
     json_kv_cstr(w, "id", id);
@@ -87,7 +85,7 @@ static void brief_write(struct node *n, struct json_w *w)
     json_kv_u64(w, "slots_max", capacity->slots);
     json_kv_u64(w, "running", executor_running(n));
     json_kv_u64(w, "active", capacity_slots_used(executor_capacity(n)));
-    json_kv_u64(w, "queued", counts.queued);
+    json_kv_u64(w, "queued", node_published_get_queued(n));
     load_write(w);
     json_kv_u64(w, "age_seconds", 0);
     json_kv_u64(w, "uptime_seconds", (loop_now_ms(n->loop) - n->started_ms) / 1000);

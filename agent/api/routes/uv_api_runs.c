@@ -53,10 +53,13 @@ static void list_came(void *arg, const struct answer_error *error,
     } else {
         json_w_null(&w);
     }
+    /* The merge finds the runs that two nodes list, but not those that two nodes count. */
+    const bool lacks_counts = counts && runs_may_own_too_many(c->api->node);
     if (counts) {
-        write_counts(&w, found);
+        static const struct job_store_found none;
+        write_counts(&w, lacks_counts ? &none : found);
     }
-    api_write_own_partial(c, &w, found->incomplete);
+    api_write_own_partial(c, &w, found->incomplete || lacks_counts);
     json_w_end(&w);
     api_send_all(c, &b);
 }

@@ -131,19 +131,14 @@ void runs_drop_job_pause(struct node *n, const char *job)
 
 /* ---- for the API ---- */
 
-/* Counts the job's waiting runs: those on this node, plus the members' last published counts. */
-static uint64_t count_queued_runs(const struct node *n, const char *job)
+/* Adds up the job's waiting runs that the members have last published. */
+static uint64_t count_runs_queued_elsewhere(const struct node *n, const char *job)
 {
-    struct job_job_counts here;
     struct row_job_published reported;
     struct table_row_view row;
-    const void *pos = NULL;
     uint64_t sum = 0;
     char key[sizeof(ROW_JOB) + RUN_JOB_CAP];
 
-    while (job_core_each(get_run_queue(n), &pos, &here)) {
-        sum += strcmp(here.job, job) == 0 ? here.queued : 0;
-    }
     (void)snprintf(key, sizeof key, ROW_JOB "%s", job);
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
@@ -156,25 +151,34 @@ static uint64_t count_queued_runs(const struct node *n, const char *job)
     return sum;
 }
 
-/* Responds to a pause or resume once its row is written. Until now q->text has held the job's name.
- */
-static void on_pause_written(void *arg, int status)
+/* Responds to a pause or resume. Until now q->text has held the job's name. */
+static void on_runs_counted(void *arg, int status, const struct job_store_stats *stats,
+                            const struct job_store_job_stats *jobs, size_t jobs_len)
 {
+    const uint64_t here = status == 0 && jobs_len != 0 ? jobs[0].by_state[RUN_QUEUED] : 0;
     struct query *q = arg;
     char job[RUN_JOB_CAP];
     struct json_w w;
+
+    (void)str_copy(job, sizeof job, buf_str(&q->text));
+    buf_reset(&q->text);
+    json_w_begin(&w, &q->text);
+    json_kv_bool(&w, "paused", runs_is_job_paused(q->node, job));
+    json_kv_u64(&w, "queued", here + count_runs_queued_elsewhere(q->node, job));
+    json_w_end(&w);
+    query_text(q);
+}
+
+/* The store counts the runs, because the queue has only a part of each batch. */
+static void on_pause_written(void *arg, int status)
+{
+    struct query *q = arg;
 
     if (status != 0) {
         query_not_durable(q, status);
         return;
     }
-    (void)str_copy(job, sizeof job, buf_str(&q->text));
-    buf_reset(&q->text);
-    json_w_begin(&w, &q->text);
-    json_kv_bool(&w, "paused", runs_is_job_paused(q->node, job));
-    json_kv_u64(&w, "queued", count_queued_runs(q->node, job));
-    json_w_end(&w);
-    query_text(q);
+    job_store_stats_of(q->node->store, scope_of(q), buf_str(&q->text), 1, on_runs_counted, q);
 }
 
 void runs_set_job_paused(struct node *n, const struct caller *caller, struct str job, bool paused,

@@ -163,6 +163,20 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
     job_store_find(n->store, scope_of(q), filter, &members, on_runs_found, q);
 }
 
+bool runs_may_own_too_many(const struct node *n)
+{
+    if (fitness_get_own_state(n) != FITNESS_CATCHING_UP) {
+        return false;
+    }
+    LIST_EACH (l, member_list(n)) {
+        const struct member *m = LIST_ITEM(l, struct member, link);
+        if (m->alive && !m->is_runner && m->fitness == FITNESS_ACTIVE) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* ---- where runs are ---- */
 
 bool runs_get_entry_node_name(struct node *n, struct ulid id, char dst[RUN_NODE_CAP])

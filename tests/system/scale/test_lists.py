@@ -1,10 +1,13 @@
 """Lists of a cluster: put together from shares, summarized for many jobs, and honest about gaps."""
+import concurrent.futures
 import contextlib
 import json
 
 import pytest
 
 from cluster import Cluster
+from conftest import wait_until
+from faults import trigger
 from test_find import find
 from test_triggers import put
 
@@ -91,6 +94,28 @@ def test_a_list_without_a_node_says_so():
             assert b"from these nodes: beta" in list_partly(*words).stderr
         assert b"may lack runs from these nodes: beta" in list_partly("top", "--once").stdout
         assert a.http("GET", "/v1/run-summaries?jobs=a").json()["partial"] == ["beta"]
+
+
+def test_runs_count_once_while_their_former_owner_returns(image_tar):
+    count = 1000
+    with contextlib.closing(Cluster()) as c:
+        c.whole()
+        a, _, g = c
+        g.cli("push", image_tar)
+        put(g, "held", "true")
+        g.cli("pause", "held")
+        with concurrent.futures.ThreadPoolExecutor(16) as pool:
+            list(pool.map(lambda _: trigger(g, "held"), range(count)))
+        c.kill("gamma")
+        wait_until("the others own the runs",
+                   lambda: a.http("GET", "/v1/status").json()["runs"]["queued"] == count, 90)
+        g.start(wait=False)
+
+        def is_counted_by_all():
+            page = find(a, "counts=true&limit=1")
+            assert page["counts"]["queued"] <= count
+            return not page["partial"] and page["counts"]["queued"] == count
+        wait_until("gamma is back", is_counted_by_all, 90, 0.001)
 
 
 def test_a_partial_list_does_not_tell_a_jobs_newest_run(image_tar):
