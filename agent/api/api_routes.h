@@ -154,7 +154,7 @@
     ROUTE("GET", "/v1/secrets", api_secret_list, TOKEN_SECRETS, ALL, FILTERED) \
     ROUTE("PUT", "/v1/secrets/{secret}", api_secret_put, TOKEN_SECRETS, ALL, NAMED, WRITE) \
     ROUTE("DELETE", "/v1/secrets/{secret}", api_secret_delete, TOKEN_SECRETS, ALL, NAMED, WRITE) \
-    ROUTE("GET", "/v1/images", api_image_list, TOKEN_READ, ALL, FILTERED) \
+    ROUTE("GET", "/v1/images", api_image_list, TOKEN_READ, ALL, FILTERED, .wait_ms = 5000) \
     ROUTE("POST", "/v1/images/prune", api_image_prune, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/images/fetch", api_image_fetch, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/images/base/{name...}", api_image_base, TOKEN_PUSH, IMAGE, NAMED, \

@@ -366,9 +366,6 @@ void cli_view_job(struct cli_view *v, const struct json *job);
 void cli_view_files(struct cli_view *v, const struct json *list);
 void cli_view_caches(struct cli_view *v, const struct json *list);
 void cli_view_nodes(struct cli_view *v, const struct json *list);
-/* Prints the images that only other nodes hold. `list` is the node's response to GET /v1/images,
- * and `table` its response to GET /v1/table?type=image, which covers all nodes. */
-void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struct json *table);
 void cli_view_members(struct cli_view *v, const struct json *list);
 void cli_view_table(struct cli_view *v, const struct json *list);
 /* Prints a list in any output format but the table: the whole response `list` as JSON, or the

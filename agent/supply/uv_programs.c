@@ -649,6 +649,7 @@ void supply_programs_list(struct node *n, struct str list, struct buf *out)
                     }
                 }
             }
+            json_kv_cstr(&w, "node", n->settings.node.name);
             if (p != NULL) {
                 json_w_key(&w, "programs");
                 image_programs_write(&w, p, false);

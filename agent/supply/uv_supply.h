@@ -65,6 +65,9 @@ struct route_cold_line supply_cold(const struct node *n, enum route_cold_kind ki
  * is replaced by its alias, and the cluster's own host is dropped. Returns -EINVAL for any other
  * host. */
 int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], struct err *e);
+/* Has the cluster removed the tag, or moved it to another digest than this one? */
+bool supply_is_tag_outdated(const struct node *n, const char *repository, const char *tag,
+                            struct str digest);
 /* Like image_store_resolve(), but a tag is resolved by the cluster's tags. */
 void supply_lookup(struct node *n, struct scope *scope, const struct image_ref *ref,
                    image_resolve_fn *fn, void *arg);

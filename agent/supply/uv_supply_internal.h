@@ -182,7 +182,8 @@ void supply_programs_read(struct node *n, struct supply_image *img);
  * result. */
 void supply_programs_unpack_failed(struct node *n, const struct digest *d);
 void supply_programs_tick(struct node *n);
-/* For GET /v1/images: copies the store's list to out, adding "programs" to each scanned image. */
+/* For GET /v1/images: copies the store's list to out, adding "node" to each image, and
+ * "programs" to each scanned one. */
 void supply_programs_list(struct node *n, struct str list, struct buf *out);
 
 /* -- uv_upstream.c, uv_warm.c -- */

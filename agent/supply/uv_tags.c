@@ -108,6 +108,17 @@ bool supply_tag(const struct node *n, const char *repository, const char *tag, s
     return true;
 }
 
+bool supply_is_tag_outdated(const struct node *n, const char *repository, const char *tag,
+                            struct str digest)
+{
+    char key[2 * (TABLE_KEY_MAX + 1)];
+    struct tag_state latest;
+
+    (void)snprintf(key, sizeof key, "%s:%s", repository, tag);
+    return supply_tag_latest(n, str_of(key), &latest) &&
+           (latest.digest.algo == DIGEST_NONE || !str_eqs(digest, DIGEST_TEXT(&latest.digest)));
+}
+
 bool supply_find_movable_tag(const struct node *n, struct str image, struct image_ref *ret_ref,
                              struct digest *ret_now)
 {

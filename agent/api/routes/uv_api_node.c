@@ -381,16 +381,6 @@ void api_node_leave_get(struct api_call *c)
 
 /* -- images -- */
 
-static void images_came(void *arg, const struct answer_error *error, struct str text)
-{
-    api_tenant_answer(arg, error, text, api_tenant_show_images);
-}
-
-void api_image_list(struct api_call *c)
-{
-    supply_list(c->api->node, images_came, c);
-}
-
 void api_image_delete(struct api_call *c)
 {
     static const char *const names[] = { "tag", NULL };

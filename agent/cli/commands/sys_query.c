@@ -493,23 +493,19 @@ static int prune_images(struct cli_ctx *ctx)
     return cli_print(ctx, CLI_EXIT_OK);
 }
 
-/* Lists the images on this node. Those that only other nodes hold are added only on a terminal,
- * because scripts expect a single table. */
 static int list_images(struct cli_ctx *ctx)
 {
     AUTO_JSON struct json_doc *images = NULL;
-    AUTO_JSON struct json_doc *rows = NULL;
     struct err e;
 
-    if (cli_get(ctx, "/v1/images", &images, &e) != 0) {
+    if (cli_get(ctx, "/v1/images?cluster=true", &images, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     cli_view_images(&ctx->view, json_root(images));
-    if (ctx->view.format == CLI_FORMAT_TABLE && cli_is_tty(STDOUT_FILENO) &&
-        cli_get(ctx, "/v1/table?type=image&limit=1000", &rows, &e) == 0) {
-        cli_view_elsewhere(&ctx->view, json_root(images), json_root(rows));
-    }
-    return cli_print(ctx, CLI_EXIT_OK);
+    const int code = cli_print(ctx, CLI_EXIT_OK);
+    /* Only a warning, because other nodes have replicas of a silent node's images. */
+    (void)cli_check_partial(json_root(images), "images", code);
+    return code;
 }
 
 int cli_cmd_images(struct cli_ctx *ctx)

@@ -727,11 +727,27 @@ static void needs_cell(struct cli_table *t, const struct json *programs)
     }
 }
 
+static void add_holders_cell(struct cli_table *t, const struct json *nodes)
+{
+    enum { NAMED_MAX = 3 };
+    AUTO_BUF struct buf b = BUF_INIT(4096);
+    struct str name;
+
+    for (size_t i = 0; i < NAMED_MAX && json_str(json_at(nodes, i), &name); i++) {
+        (void)buf_addf(&b, "%s%.*s", i != 0 ? ", " : "", STR_ARG(name));
+    }
+    if (nodes->count > NAMED_MAX) {
+        (void)buf_addf(&b, " and %zu more", nodes->count - NAMED_MAX);
+    }
+    cli_table_text(t, buf_str(&b));
+}
+
 void cli_view_images(struct cli_view *v, const struct json *list)
 {
     static const char *const heads[] = { "REPOSITORY", "TAG",      "5DIGEST",  ">1LAYERS",
                                          ">SIZE",      ">2SHARED", ">4PUSHED", ">LAST USED",
-                                         "3KEPT",      "6NEEDS",   NULL };
+                                         "3KEPT",      "6NEEDS",   ">8JOBS",   "7NODES",
+                                         NULL };
     const struct json *images = json_list(list, "images");
     if (v->format == CLI_FORMAT_JSON) {
         cli_view_json(v, list);
@@ -764,6 +780,9 @@ void cli_view_images(struct cli_view *v, const struct json *list)
         age_cell(v, &t, cli_json_time(image, "last_used_at"));
         cli_table_cell(&t, CLI_PLAIN, kept ? STR("yes") : STR("-"));
         needs_cell(&t, json_get(image, "programs"));
+        cli_table_cellf(&t, CLI_PLAIN, "%zu",
+                        json_list(image, "jobs")->count + json_list(image, "base_of")->count);
+        add_holders_cell(&t, json_list(image, "nodes"));
     }
     cli_table_finish(&t, v);
 }

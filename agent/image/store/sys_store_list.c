@@ -16,18 +16,37 @@ enum { DIFF_IDS_MAX = 1 << 17 };
     "  AND o.manifest <> m.digest AND o.manifest NOT IN" \
     "  (SELECT g.digest FROM refs g WHERE g.manifest = m.digest AND g.kind = 3))), 0)"
 
+/* SQL for the table "bases": for an image, the digests of the images whose layers it has besides
+ * further ones. An index stands for its manifests. Only images with a base's rarest layer are
+ * compared with that base, because thousands of images may share another. */
+#define BASES_SQL \
+    "WITH uses AS (SELECT digest, count(*) AS n FROM refs WHERE kind = 2 GROUP BY digest)," \
+    " rarest AS (SELECT f.manifest, f.digest, min(u.n), count(*) AS layers FROM refs f" \
+    "  JOIN uses u USING (digest) WHERE f.kind = 2 GROUP BY f.manifest)," \
+    " pairs AS (SELECT o.manifest AS image, r.manifest AS base FROM rarest r" \
+    "  CROSS JOIN refs o ON o.digest = r.digest AND o.kind = 2" \
+    "  CROSS JOIN manifests om ON om.digest = o.manifest" \
+    "  CROSS JOIN manifests bm ON bm.digest = r.manifest AND om.layers > bm.layers" \
+    "  WHERE r.layers = (SELECT count(*) FROM refs f CROSS JOIN refs g USING (digest, kind)" \
+    "   WHERE f.manifest = r.manifest AND +f.kind = 2 AND g.manifest = o.manifest))," \
+    " bases AS (SELECT coalesce(i.manifest, p.image) AS image," \
+    "  group_concat(DISTINCT coalesce(b.manifest, p.base)) AS digests FROM pairs p" \
+    "  LEFT JOIN refs i ON i.digest = p.image AND i.kind = 3" \
+    "  LEFT JOIN refs b ON b.digest = p.base AND b.kind = 3 GROUP BY 1) "
+
 /* Gives one row per tag, and a row with a null tag for each untagged manifest that no index lists.
  * The size of an index includes the images that it lists. */
-static const char list_sql[] =
+static const char list_sql[] = BASES_SQL
     "SELECT r.name, t.tag, h.digest, m.total + coalesce((SELECT sum(c.total) FROM refs f"
     "   JOIN manifests c ON c.digest = f.digest WHERE f.manifest = m.digest AND f.kind = 3), 0),"
     "  max(m.layers, coalesce((SELECT max(c.layers) FROM refs f JOIN manifests c"
     "   ON c.digest = f.digest WHERE f.manifest = m.digest AND f.kind = 3), 0)),"
     "  max(m.created, coalesce((SELECT max(c.created) FROM refs f JOIN manifests c"
     "   ON c.digest = f.digest WHERE f.manifest = m.digest AND f.kind = 3), 0)),"
-    "  coalesce(t.pushed, h.pushed), h.used, " SHARED_SQL
+    "  coalesce(t.pushed, h.pushed), h.used, " SHARED_SQL ", bases.digests"
     " FROM holds h JOIN repos r ON r.id = h.repo JOIN manifests m ON m.digest = h.digest"
     " LEFT JOIN tags t ON t.repo = h.repo AND t.digest = h.digest"
+    " LEFT JOIN bases ON bases.image = h.digest"
     " WHERE t.tag IS NOT NULL OR NOT EXISTS"
     "  (SELECT 1 FROM refs f WHERE f.digest = h.digest AND f.kind = 3)"
     " ORDER BY r.name, t.tag, h.digest";
@@ -50,6 +69,15 @@ static void write_row(struct image_store *s, struct json_w *w, sqlite3_stmt *q)
     json_kv_time(w, "pushed_at", sqlite3_column_int64(q, 6));
     json_kv_time(w, "last_used_at", sqlite3_column_int64(q, 7));
     json_kv_bool(w, "kept", image_store_is_pinned(s, image_db_column_text(q, 2)));
+    if (sqlite3_column_type(q, 9) != SQLITE_NULL) {
+        struct str rest = str_of(image_db_column_text(q, 9));
+        struct str digest;
+        json_kv_arr(w, "built_on");
+        while (str_split(&rest, ',', &digest)) {
+            json_w_str(w, digest);
+        }
+        json_w_end(w);
+    }
     json_w_end(w);
 }
 
