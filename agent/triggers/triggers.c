@@ -758,7 +758,7 @@ static void read_triggers_of_kind(struct trigger_doc *d, const struct json *v, s
     d->kind = kind;
     (void)snprintf(d->where, sizeof d->where, "triggers.%s", member);
     if (v->type != JSON_ARRAY || v->count > TRIGGER_PER_JOB_MAX) {
-        trigger_doc_add_problem(d, "", "must be an array of at most %d call-backs",
+        trigger_doc_add_problem(d, "", "must be an array of at most %d triggers",
                                 TRIGGER_PER_JOB_MAX);
         return;
     }

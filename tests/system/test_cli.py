@@ -951,6 +951,7 @@ def test_push_says_what_is_wrong(node, layout, tmp_path):
     root = tmp_path / "root.tar"
     subprocess.run(["tar", "-cf", str(root), "-C", str(layout), "index.json"], check=True)
     assert "neither an OCI layout nor from docker save" in refused(root)
+    assert "is not a file, directory or pipe" in refused("/dev/zero", "a:1")
     assert "not a tar archive" in refused("/etc/passwd", "a:1")
     cut = tmp_path / "cut.tar.gz"
     subprocess.run(f"tar -C {layout} -c . | gzip | head -c 100000 > {cut}", shell=True, check=True)

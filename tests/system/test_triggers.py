@@ -278,6 +278,7 @@ def test_documents_that_cannot_be(busy):
         r = put(busy, "bad", status=(422,), triggers=triggers)
         return {e["field"]: e["detail"] for e in r["errors"]}
     assert "29 days" in problems(schedules=[{"cron": "30 2 31 2 *"}])["triggers.schedules[0].cron"]
+    assert "64 triggers" in problems(schedules=[{"cron": "@daily"}] * 65)["triggers.schedules"]
     zone = problems(schedules=[{"cron": "@daily", "time_zone": "Europe/Berlim"}])
     assert "Europe/Berlin" in zone["triggers.schedules[0].time_zone"]
     for meant, written in (("Europe/Berlin", "europe/berlin"), ("Europe/Berlin", "Berlin"),

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/sysmacros.h>
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
@@ -196,9 +197,9 @@ int cli_archive_open(const char *path, struct cli_archive **ret, struct err *e)
     if (fstat(a->fd, &st) != 0) {
         return err_set(e, -errno, "cannot open '%s'", path);
     }
-    /* A character device such as /dev/null counts as a stream, unless it is a terminal. */
-    bool stream =
-        S_ISFIFO(st.st_mode) || S_ISSOCK(st.st_mode) || (S_ISCHR(st.st_mode) && isatty(a->fd) != 1);
+    /* Stdin may be /dev/null. Other devices, such as /dev/zero, have no end. */
+    const bool is_null = S_ISCHR(st.st_mode) && st.st_rdev == makedev(1, 3);
+    const bool stream = S_ISFIFO(st.st_mode) || S_ISSOCK(st.st_mode) || is_null;
     a->is_dir = S_ISDIR(st.st_mode);
     if (!a->is_dir && !S_ISREG(st.st_mode) && !stream) {
         return err_say(e, -EINVAL, "'%s' is not a file, directory or pipe", path);
