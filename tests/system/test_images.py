@@ -41,6 +41,18 @@ def test_sizes_sharing_use_and_jobs(node):
     wait_for(lambda: not images(node)["team/alone:1"]["kept"])
 
 
+def test_a_base_is_an_image_whose_layers_a_jobs_image_has(node):
+    a, b, c = (layer(entry("file", name, b"x")) for name in "abc")
+    for name, layers in ("a", [a]), ("ab", [a, b]), ("abc", [a, b, c]), ("ac", [a, c]):
+        digest = lab_image.push(node, f"{name}:1", layers)
+    for job, image in ("named", "ab:1"), ("pinned", f"ac@{digest}"):
+        node.http("PUT", f"/v1/jobs/{job}", {"image": image, "command": ["true"]})
+    listed = node.http("GET", "/v1/images?cluster=true").json()["images"]
+    assert {x["repository"]: (x["jobs"], x["base_of"]) for x in listed} == {
+        "a": ([], ["named", "pinned"]), "ab": (["named"], []), "abc": ([], []),
+        "ac": (["pinned"], [])}
+
+
 def test_a_job_keeps_what_its_tag_means(node):
     base = lab_image.base_layer()
     old = lab_image.push(node, "x/one:1", [base])

@@ -281,6 +281,10 @@ def test_shared_images_are_run_and_not_changed(world):
     assert world.red.ended(world.red.submit("red-tool"))["state"] == "succeeded"
     assert [i["repository"] for i in world.red.ok("GET", "/v1/images")["images"]] \
         == ["public/tool", "red-image"]
+    world.blue.apply("blue-tool", image="public/tool:1", command=["true"])
+    listed = world.red.ok("GET", "/v1/images?cluster=true")
+    assert listed["images"][0]["jobs"] == ["red-tool"] and "blue" not in json.dumps(listed)
+    world.blue.ok("DELETE", "/v1/jobs/blue-tool")
     assert world.red.http("DELETE", "/v1/images/public/tool").status == 403
     for method, path in (("PUT", "public/tool/manifests/1"), ("GET", "blue-image/manifests/1"),
                          ("GET", "blue-image/tags/list"), ("GET", "_catalog"),

@@ -1,8 +1,13 @@
 /* Listings of the store's images, tags and layers, and its totals. */
 #include <errno.h>
+#include <stdio.h>
+#include <string.h>
 
 #include "agent/image/store/store_internal.h"
+#include "common/insist.h"
+#include "common/map.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 enum { DIFF_IDS_MAX = 1 << 17 };
 
@@ -16,43 +21,61 @@ enum { DIFF_IDS_MAX = 1 << 17 };
     "  AND o.manifest <> m.digest AND o.manifest NOT IN" \
     "  (SELECT g.digest FROM refs g WHERE g.manifest = m.digest AND g.kind = 3))), 0)"
 
-/* SQL for the table "bases": for an image, the digests of the images whose layers it has besides
- * further ones. An index stands for its manifests. Only images with a base's rarest layer are
- * compared with that base, because thousands of images may share another. */
-#define BASES_SQL \
-    "WITH uses AS (SELECT digest, count(*) AS n FROM refs WHERE kind = 2 GROUP BY digest)," \
-    " rarest AS (SELECT f.manifest, f.digest, min(u.n), count(*) AS layers FROM refs f" \
-    "  JOIN uses u USING (digest) WHERE f.kind = 2 GROUP BY f.manifest)," \
-    " pairs AS (SELECT o.manifest AS image, r.manifest AS base FROM rarest r" \
-    "  CROSS JOIN refs o ON o.digest = r.digest AND o.kind = 2" \
-    "  CROSS JOIN manifests om ON om.digest = o.manifest" \
-    "  CROSS JOIN manifests bm ON bm.digest = r.manifest AND om.layers > bm.layers" \
-    "  WHERE r.layers = (SELECT count(*) FROM refs f CROSS JOIN refs g USING (digest, kind)" \
-    "   WHERE f.manifest = r.manifest AND +f.kind = 2 AND g.manifest = o.manifest))," \
-    " bases AS (SELECT coalesce(i.manifest, p.image) AS image," \
-    "  group_concat(DISTINCT coalesce(b.manifest, p.base)) AS digests FROM pairs p" \
-    "  LEFT JOIN refs i ON i.digest = p.image AND i.kind = 3" \
-    "  LEFT JOIN refs b ON b.digest = p.base AND b.kind = 3 GROUP BY 1) "
+/* Gives an image's digest, and the digests of the images whose layers it has besides further ones.
+ * An index stands for its manifests. A base is compared only with the images that have its rarest
+ * layer, because thousands of images may share its other layers. */
+static const char bases_sql[] =
+    "WITH uses AS (SELECT digest, count(*) AS n FROM refs WHERE kind = 2 GROUP BY digest),"
+    " rarest AS (SELECT f.manifest, f.digest, min(u.n), count(*) AS layers FROM refs f"
+    "  JOIN uses u USING (digest) WHERE f.kind = 2 GROUP BY f.manifest),"
+    " pairs AS (SELECT o.manifest AS image, r.manifest AS base FROM rarest r"
+    "  CROSS JOIN refs o ON o.digest = r.digest AND o.kind = 2"
+    "  CROSS JOIN manifests om ON om.digest = o.manifest"
+    "  CROSS JOIN manifests bm ON bm.digest = r.manifest AND om.layers > bm.layers"
+    "  WHERE r.layers = (SELECT count(*) FROM refs f CROSS JOIN refs g USING (digest, kind)"
+    "   WHERE f.manifest = r.manifest AND +f.kind = 2 AND g.manifest = o.manifest))"
+    " SELECT coalesce(i.manifest, p.image), group_concat(DISTINCT coalesce(b.manifest, p.base))"
+    " FROM pairs p LEFT JOIN refs i ON i.digest = p.image AND i.kind = 3"
+    " LEFT JOIN refs b ON b.digest = p.base AND b.kind = 3 GROUP BY 1";
 
 /* Gives one row per tag, and a row with a null tag for each untagged manifest that no index lists.
  * The size of an index includes the images that it lists. */
-static const char list_sql[] = BASES_SQL
+static const char list_sql[] =
     "SELECT r.name, t.tag, h.digest, m.total + coalesce((SELECT sum(c.total) FROM refs f"
     "   JOIN manifests c ON c.digest = f.digest WHERE f.manifest = m.digest AND f.kind = 3), 0),"
     "  max(m.layers, coalesce((SELECT max(c.layers) FROM refs f JOIN manifests c"
     "   ON c.digest = f.digest WHERE f.manifest = m.digest AND f.kind = 3), 0)),"
     "  max(m.created, coalesce((SELECT max(c.created) FROM refs f JOIN manifests c"
     "   ON c.digest = f.digest WHERE f.manifest = m.digest AND f.kind = 3), 0)),"
-    "  coalesce(t.pushed, h.pushed), h.used, " SHARED_SQL ", bases.digests"
+    "  coalesce(t.pushed, h.pushed), h.used, " SHARED_SQL
     " FROM holds h JOIN repos r ON r.id = h.repo JOIN manifests m ON m.digest = h.digest"
     " LEFT JOIN tags t ON t.repo = h.repo AND t.digest = h.digest"
-    " LEFT JOIN bases ON bases.image = h.digest"
     " WHERE t.tag IS NOT NULL OR NOT EXISTS"
     "  (SELECT 1 FROM refs f WHERE f.digest = h.digest AND f.kind = 3)"
     " ORDER BY r.name, t.tag, h.digest";
 
-static void write_row(struct image_store *s, struct json_w *w, sqlite3_stmt *q)
+/* Fills a map from an image's digest to a text: that digest, and after a comma each of its bases.
+ */
+static int read_bases(struct image_store *s, struct map *bases, struct err *e)
 {
+    sqlite3_stmt AUTO_QUERY *q = image_db_query(&s->db, bases_sql);
+    int r;
+
+    while ((r = image_db_step(&s->db, q, e)) == 1) {
+        const char *image = image_db_column_text(q, 0);
+        const size_t cap = strlen(image) + strlen(image_db_column_text(q, 1)) + 2;
+        char *text = mem_alloc(cap);
+        (void)snprintf(text, cap, "%s,%s", image, image_db_column_text(q, 1));
+        INSIST(map_add(bases, (struct str){ text, strlen(image) }, text) == 0);
+    }
+    return r;
+}
+
+static void write_row(struct image_store *s, struct json_w *w, sqlite3_stmt *q,
+                      const struct map *bases)
+{
+    const char *built_on = map_get(bases, str_of(image_db_column_text(q, 2)));
+
     json_w_obj(w);
     json_kv_cstr(w, "repository", image_db_column_text(q, 0));
     json_w_key(w, "tag");
@@ -69,8 +92,8 @@ static void write_row(struct image_store *s, struct json_w *w, sqlite3_stmt *q)
     json_kv_time(w, "pushed_at", sqlite3_column_int64(q, 6));
     json_kv_time(w, "last_used_at", sqlite3_column_int64(q, 7));
     json_kv_bool(w, "kept", image_store_is_pinned(s, image_db_column_text(q, 2)));
-    if (sqlite3_column_type(q, 9) != SQLITE_NULL) {
-        struct str rest = str_of(image_db_column_text(q, 9));
+    if (built_on != NULL) {
+        struct str rest = str_of(strchr(built_on, ',') + 1);
         struct str digest;
         json_kv_arr(w, "built_on");
         while (str_split(&rest, ',', &digest)) {
@@ -85,17 +108,20 @@ int image_store_list_json(struct image_store *s, struct buf *out, struct err *e)
 {
     struct image_store_stats stats;
     struct json_w w;
-    int r;
+    struct map bases;
+    map_init(&bases, SIZE_MAX, sys_random_u64(), sys_random_u64());
     json_w_begin(&w, out);
     json_kv_arr(&w, "images");
     pthread_mutex_lock(&s->lock);
-    {
+    int r = read_bases(s, &bases, e);
+    if (r == 0) {
         sqlite3_stmt AUTO_QUERY *q = image_db_query(&s->db, list_sql);
         while ((r = image_db_step(&s->db, q, e)) == 1) {
-            write_row(s, &w, q);
+            write_row(s, &w, q, &bases);
         }
     }
     pthread_mutex_unlock(&s->lock);
+    map_release_with_values(&bases);
     if (r < 0) {
         return r;
     }
