@@ -2,6 +2,7 @@
 #include "agent/api/api_merge.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "agent/cluster/rows.h"
@@ -205,6 +206,35 @@ void api_merge_select_list(const char *key, const char *name, const struct api_p
     }
 }
 
+static int compare_seconds(const void *left, const void *right)
+{
+    const double a = *(const double *)left, b = *(const double *)right;
+
+    return (a > b) - (a < b);
+}
+
+/* Writes the median time of the page's runs that have succeeded, if there are any. */
+static void write_usual_time(struct json_w *w, const struct api_part *pages, size_t n, size_t limit)
+{
+    AUTO_MEM const struct json **heads = create_heads("runs", pages, n);
+    AUTO_MEM double *times = mem_calloc(limit + 1, sizeof *times);
+    const struct json *run = NULL;
+    size_t len = 0;
+
+    for (size_t i = 0; i < limit && (run = take_newest(heads, n)) != NULL; i++) {
+        const bool is_batch = json_given(json_get(run, "batch"), "counts") != NULL;
+        if (str_eqs(json_slice(run, "state"), "succeeded") && !is_batch &&
+            json_given(run, "debug") == NULL &&
+            json_real(json_get(run, "run_seconds"), &times[len])) {
+            len++;
+        }
+    }
+    if (len != 0) {
+        qsort(times, len, sizeof *times, compare_seconds);
+        json_kv_real(w, "usual_seconds", times[len / 2], 6);
+    }
+}
+
 static void write_lists(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
                         size_t limit)
 {
@@ -217,6 +247,7 @@ static void write_lists(struct json_w *w, const char *key, const struct api_part
         api_merge_select_list(key, list->key.p, parts, n, pages);
         json_kv_obj(w, list->key.p);
         page_write(w, "runs", pages, n, limit);
+        write_usual_time(w, pages, n, limit);
         json_w_end(w);
     }
     json_w_end(w);

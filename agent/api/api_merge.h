@@ -42,7 +42,8 @@ enum api_merge {
     /* like API_MERGE_NEWEST, with a "next" cursor instead of "more"; adds up "counts" and
        "failed_jobs" */
     API_MERGE_RUNS,
-    /* The object `key` has pages of "runs" by name. Each is merged as by API_MERGE_NEWEST. */
+    /* The object `key` has pages of "runs" by name. Each is merged as by API_MERGE_NEWEST, and
+     * gets "usual_seconds". */
     API_MERGE_LISTS,
     API_MERGE_SUMS, /* add up the numbers in the objects `key` */
     /* The cluster status: nodes, jobs with their counts added up, the last failures, warnings. The

@@ -420,15 +420,16 @@ static void scatter_fill(struct api_call *c, struct str own,
 }
 
 /* Returns true if this node's own document is sent without merging. Some kinds
- * are merged even on a single node, so that the response has "partial". */
+ * are merged even on a single node, so that the response has "partial" or a figure of the merge. */
 static bool is_alone(const struct api_call *c)
 {
     const enum api_merge how = c->route->merge;
 
     REQUIRE(how != API_MERGE_NONE);
-    return api_is_hop(c) || (how != API_MERGE_ALL && how != API_MERGE_SUMS &&
-                             how != API_MERGE_PROBLEMS && how != API_MERGE_REVISIONS &&
-                             list_empty(member_list(c->api->node)) && absent_count(c) == 0);
+    return api_is_hop(c) ||
+           (how != API_MERGE_ALL && how != API_MERGE_SUMS && how != API_MERGE_PROBLEMS &&
+            how != API_MERGE_REVISIONS && how != API_MERGE_LISTS &&
+            list_empty(member_list(c->api->node)) && absent_count(c) == 0);
 }
 
 void api_write_own_partial(const struct api_call *c, struct json_w *w, bool is_incomplete)

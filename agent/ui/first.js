@@ -2,7 +2,7 @@
 import {bytes, copy, count, h, icon, link, maybe, note, sum, title} from './kit.js';
 
 export default async function (status, runs, jobs) {
-	const [first] = (await maybe('images')).images ?? [];
+	const [first] = (await maybe('images?cluster=true')).images ?? [];
 	const {tenant = ''} = status.cluster, image = first?.tag ? `${first.repository}:${first.tag}` : `${tenant}busybox:1`;
 	const sha = /busybox/.test(image) ? ['busybox', 'sha256sum'] : ['sha256sum'];
 	const push = ['Push an image', first && `${image} is here: ${bytes(first.size_bytes)}.`,
@@ -22,5 +22,5 @@ export default async function (status, runs, jobs) {
 		const [name, done, words, command] = step;
 		return h('li', icon(done ? 'succeeded' : step === due && 'running'), h('', h('h2', name),
 			note(done || words), !done && h('.command', h('code', command), copy('Copy', command))));
-	})), note('After a dozen runs the cluster knows on which processor a job runs best, and this page shows it.'));
+	})), note('After a dozen runs the cluster knows where a job runs best, and this page shows it.'));
 }

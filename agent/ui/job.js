@@ -1,7 +1,7 @@
 // One job, and what was learned of it.
-import {action, among, app, axis, bytes, capital, clock, compareWithBest, copy, count, enc, facts, FAILED, finding, get,
-	getCounts, getSummaries, h, kindsOf, learn, link, list, mark, maybe, note, number, percent, range, section, span, sum,
-	table, time, title, todo, WAITING, without} from './kit.js';
+import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, get, getCounts, getSummaries,
+	h, kindsOf, learn, link, list, mark, maybe, nameNodes, note, number, percent, range, section, showUsual, span, sum,
+	summarize, table, time, title, todo, WAITING, without} from './kit.js';
 import {showDescription} from './failure.js';
 import {findSuccess, nextOf, runBars} from './jobs.js';
 import {describeProblems, findFailure, queueButton} from './problems.js';
@@ -16,10 +16,10 @@ function times({on}) {
 	const top = on.at(-1)?.seconds * 1.4;
 	return h('.times', on.map(c => {
 		const x = c.seconds / top, best = c.best && 'best';
-		return [h('', h('b', c.kind.brand), h('small', c.kind.words)), h('.track', {class: best},
+		return [h('', h('b', nameNodes(c)), h('small', list([c.kind.brand, c.kind.words]))), h('.track', {class: best},
 			mark('pale', Math.min(1, x * c.spread) - x / c.spread, x / c.spread), mark('stem', x),
 			h('i.dot', {css: {left: percent(x), padding: `${4 + 7 * Math.sqrt(c.share)}px`}})),
-		h('', h('b', span(c.seconds)), h('small', on[1] && compareWithBest(c, on[0])),
+		h('', h('b', span(c.seconds)), h('small', on[1] && c.comparison.replace(' x ', ' × ')),
 			h('small', count(c.revision_runs + c.earlier_runs, 'run')))];
 	}));
 }
@@ -67,7 +67,7 @@ export default async function (name, q) {
 	const profile = counts?.succeeded ? await maybe(`profiles/${enc(name)}`, 10) : {};
 	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
 	const slower = profile.slower_image;
-	const [health, sent, results, good] = await Promise.all([maybe('problems'),
+	const [health, {lists}, sent, results, good] = await Promise.all([maybe('problems'), summarize('jobs', [name], 4),
 		job.callbacks ? maybe(`callbacks?${own}&limit=10`, 4) : {}, loadResults(triggers),
 		findSuccess(runs) ?? (page.next && getSummaries(`runs?${own}&state=succeeded&limit=10`, 30)
 			.then(older => findSuccess(older.runs)))]);
@@ -93,11 +93,11 @@ export default async function (name, q) {
 		without(health, page, counted, working, sent, ...results),
 		todo([...describeProblems(problems), ...things]), showFailures(earlier.map(f => ({...f, job: null})))),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
-	h('section', counts?.succeeded && kinds[1] && h('h2.finding', finding(l, kinds)),
+	h('section', profile.finding && h('h2.finding', profile.finding),
 		h('.two.aside', times(l), facts('pairs', {
 		'Runs in 7 days': number(sum(Object.values(counts ?? {}))), Failed: number(among(counts, FAILED)),
 		'Last success': good && link(`runs/${good.id}`, time(good.ended_at)),
-		'Usually takes': span(l.usual), 'Usual size': profile.usual_size_bytes ? bytes(profile.usual_size_bytes) : '',
+		'Usually takes': showUsual(lists[name]?.usual_seconds, l), 'Usual size': profile.usual_size_bytes ? bytes(profile.usual_size_bytes) : '',
 		Next: time(nextOf(triggers, name)),
 		Secrets: list(Array.isArray(job.secrets) ? job.secrets : Object.keys(job.secrets ?? {})),
 		Mounts: list((job.mounts ?? []).map(m => m.volume ?? m.cache)),

@@ -1,7 +1,7 @@
 // The list of jobs, failing ones first.
 import {among, app, bars, by, clock, count, FAILED, failed, get, h, icon, jobLink, kindsOf, learnAll, link, maybe,
-	more, note, number, outcome, query, quiet, searchField, short, since, span, summarize, table, time, title, without}
-	from './kit.js';
+	more, nameNodes, note, number, outcome, query, quiet, searchField, short, showUsual, since, span, summarize, table,
+	time, title, without} from './kit.js';
 
 const latest = new Map();
 export const runBars = (runs, places, kind) => bars(runs.map(r => {
@@ -22,7 +22,8 @@ async function loadBars(jobs, counts) {
 	const {lists, partial} = await summarize('jobs', due), at = Date.now();
 	for (const name of due) {
 		const runs = lists[name]?.runs ?? [];
-		latest.set(name, {at, partial, bars: runBars(runs, 40, 'small'), good: findSuccess(runs), isFull: runs[39]});
+		latest.set(name, {at, partial, bars: runBars(runs, 40, 'small'), good: findSuccess(runs), isFull: runs[39],
+			usual: lists[name]?.usual_seconds});
 	}
 	app.draw();
 }
@@ -51,12 +52,12 @@ function showLastSuccess(name, counts) {
 }
 
 const showGain = l => l?.gains
-	? [[l.on[0].kind.brand, ' ', h('small', l.on[0].kind.words)], h('span.best', `${short(l.gain)} ×`)]
-	: [quiet(l?.young === false ? 'any' : 'still learning'), ''];
+	? [[nameNodes(l.on[0]), h('small', l.on[0].kind.words)], h('span.best', `${short(l.gain)} ×`)]
+	: [quiet(l?.young === false ? 'no clear difference' : 'still learning'), ''];
 
 export default async function (_, q) {
 	const [page, status, profiles, {triggers = []}, health] = await Promise.all([
-		get(`jobs${query({limit: 1000, after: q.after})}`, 10), get('status', 1), maybe('profiles?classes=true', 10),
+		get(`jobs${query({limit: 1000, after: q.after})}`, 10), get('status', 1), maybe('profiles?ranking=true', 10),
 		maybe('triggers', 10), get('problems', 1)]);
 	const limit = +q.limit || 100, counts = new Map(status.jobs.map(j => [j.name, j]));
 	const failures = new Map(health.problems.filter(p => p.code === 'job_failed').map(p => [p.subject, p]));
@@ -64,7 +65,7 @@ export default async function (_, q) {
 	const to = change => `jobs${query({...q, limit: '', ...change})}`;
 	const jobs = page.jobs.filter(j => matchesFilter(j, q.find)).sort(by(j => !failing(j)));
 	const kinds = kindsOf(status.nodes), learned = learnAll(profiles, kinds), bad = jobs.filter(failing).length;
-	const areKindsMixed = kinds.filter(k => k.slots)[1];
+	const doNodesDiffer = kinds.filter(k => k.slots)[1] || [...learned.values()].some(l => l.gains);
 	// The page does not wait for its small pictures.
 	loading ??= Promise.allSettled([loadBars(jobs.slice(0, limit), counts)]).then(() => loading = null);
 	return () => [title(`${q.find ? `${number(jobs.length)} of ` : ''}${count(page.jobs.length, 'job')}`,
@@ -74,13 +75,13 @@ export default async function (_, q) {
 	h('section', !page.jobs[0] && note(link('', 'The overview'), ' shows how to make one.'),
 		without(health, ...jobs.slice(0, limit).map(j => latest.get(j.name) ?? {})),
 		table('jobs', `Job|~Last 40 runs|>Failed|>Last success|>Usually takes|${
-			areKindsMixed ? '~Best processor|>Gain|' : ''}>Next`, jobs.slice(0, limit).map(j => {
+			doNodesDiffer ? '~Runs best on|>Gain|' : ''}>Next`, jobs.slice(0, limit).map(j => {
 			const l = learned.get(j.name), c = counts.get(j.name), n = among(c, FAILED), next = nextOf(triggers, j.name);
 			const [state, word] = describeState(j, failures.get(j.name), c, triggers);
 			return [j.name, [icon(state), jobLink(j.name), word && quiet(` ${word}`),
 				j.description && h('small', j.description.trim().split('\n')[0])],
-			latest.get(j.name)?.bars, n && h('span.bad', number(n)), showLastSuccess(j.name, c), span(l?.usual),
-			...areKindsMixed ? showGain(l) : [], next && quiet(time(next))];
+			latest.get(j.name)?.bars, n && h('span.bad', number(n)), showLastSuccess(j.name, c),
+			showUsual(latest.get(j.name)?.usual, l), ...doNodesDiffer ? showGain(l) : [], next && quiet(time(next))];
 		}))),
 	jobs[limit] ? more(to({limit: limit + 100})) : page.next && more(to({after: page.next}), 'The next 1,000 jobs')];
 }

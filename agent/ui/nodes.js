@@ -1,7 +1,7 @@
 // The nodes by kind of processor, and how busy the day was.
-import {action, bytes, capital, clock, count, curve, enc, get, h, hours, icon, kindsOf, learnAll, link, list,
-	maybe, meter, note, of, percent, quiet, range, section, send, short, span, spoken, sum, table, title, up, without}
-	from './kit.js';
+import {action, bytes, capital, clock, count, curve, enc, get, h, hours, icon, isBestOn, kindsOf, learnAll, link,
+	list, maybe, meter, note, of, percent, quiet, range, section, send, short, span, spoken, sum, table, title, up,
+	without} from './kit.js';
 import {nodesUp, silence} from './overview.js';
 import {legend} from './savings.js';
 import {workersTable} from './workers.js';
@@ -55,14 +55,14 @@ function costs({classes, reference, changes, oversized, notes}) {
 
 export default async function (only) {
 	const [answer, history, profiles, active, {members}, working, advice, scaling] = await Promise.all([
-		get('nodes'), maybe('history', 30), maybe('profiles?classes=true', 10),
+		get('nodes'), maybe('history', 30), maybe('profiles?ranking=true', 10),
 		maybe('runs?state=running&batch=any&limit=500', 4), maybe('members'), maybe('workers', 4),
 		only ? {} : maybe('advice', 30), only ? {} : get('pools', 2).catch(() => ({}))]);
 	if (only && !answer.nodes.some(n => n.name === only && n.state !== 'left')) throw Object.assign(Error(), {status: 404});
 	const {runs = []} = active, {workers = []} = working;
 	const nodes = answer.nodes.filter(n => n.state !== 'left'), live = field => sum(nodes.filter(up), n => n[field]);
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
-	const suits = (job, id) => learned.get(job)?.on.some(c => c.best && c.class === id);
+	const suits = (job, node) => isBestOn(learned.get(job), node);
 	return () => [title(nodesUp(nodes), `${of(live('running'), live('slots'))} slots are busy. ${
 		bytes(live('memory_reserved_bytes'))} of ${bytes(live('memory_bytes'))} of memory are held for runs.`,
 	'', only && link('nodes', 'All nodes')), without(answer, active, working, scaling),
@@ -70,13 +70,13 @@ export default async function (only) {
 	!only && history.buckets?.[1] && day(history),
 	kinds.map(k => {
 		const mine = k.nodes.filter(n => !only || n.name === only),
-			jobs = [...learned.keys()].filter(job => suits(job, k.id));
+			jobs = [...learned.keys()].filter(job => k.nodes.filter(up).every(n => suits(job, n)) && k.slots);
 		const rows = table(`kind-${k.id}`, 'Node|~Slots|>Busy|~Memory|>~Held|State|>Actions', mine.map(n => row(n,
-			Math.min(n.running, runs.filter(r => r.node === n.name && suits(r.job, k.id)).length), members)), 'bare nodes');
+			Math.min(n.running, runs.filter(r => r.node === n.name && suits(r.job, n)).length), members)), 'bare nodes');
 		return mine[0] && section(k.brand, k.words, jobs[0] && `best for ${list(jobs.slice(0, 3))}`, !mine[20] ? rows
 			: h('details', h('summary', count(mine.length, 'node'), h('.slots', mine.map(n => h('i.load',
 				{class: !up(n) && 'bad', title: n.name, css: {'--load': percent(n.running / n.slots)}})))), rows));
-	}), h('small.more.wide', legend('best', 'runs best here'), legend('', 'would run as well anywhere'),
+	}), h('small.more.wide', legend('best', 'runs best here'), legend('', 'other runs'),
 		legend('free', 'free')), advice.classes && costs(advice),
 	workersTable(workers.filter(w => !only || w.node === only))];
 }

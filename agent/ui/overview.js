@@ -1,7 +1,7 @@
 // The first page: what needs a look comes first.
 import {among, app, bars, by, bytes, clock, count, FAILED, get, getCounts, h, hours, icon, jobLink, kindsOf, learnAll,
-	link, list, maybe, meter, nameOf, note, now, number, of, query, quiet, schedule, section, since, span, sum, table,
-	time, title, todo, took, up, WAITING, without} from './kit.js';
+	link, list, maybe, meter, nameOf, note, now, number, of, query, quiet, schedule, section, since, span, sum,
+	summarize, table, time, title, todo, took, up, WAITING, without} from './kit.js';
 import {describeProblems, findFailure} from './problems.js';
 import {loadFailures, showFailures} from './runs.js';
 import firstSteps from './first.js';
@@ -27,11 +27,11 @@ function day({buckets, step_seconds: step}) {
 		}), buckets.length), hours(buckets[0].at));
 }
 
-function running(page, learned) {
+function running(page, lists) {
 	const {runs} = page;
 	return section('Running', runs[0] ? 'and the time that it usually takes' : 'nothing now', '', without(page),
 		table('running', 'Job|~Node|Progress|>Time', runs.map(r => {
-			const usual = learned.get(r.job)?.usual, all = r.batch?.counts;
+			const usual = lists[r.job]?.usual_seconds, all = r.batch?.counts;
 			const done = all && among(all, `${FAILED},succeeded`);
 			const share = all ? done / r.batch.count : r.progress ? r.progress.percent / 100 : usual && took(r) / usual;
 			return [r.id, link(`runs/${r.id}`, icon('running'), nameOf(r)), quiet(r.node), share != null && meter(share),
@@ -62,7 +62,7 @@ function writeHeading(problems, earlier, hasFailures) {
 
 export default async function (_, q) {
 	const [status, history, profiles, active, {problems}, {triggers = []}, {jobs = []}, counted] = await Promise.all([
-		get('status'), maybe('history', 10), maybe('profiles?classes=true', 10), get('runs?state=running&limit=6'),
+		get('status'), maybe('history', 10), maybe('profiles?ranking=true', 10), get('runs?state=running&limit=6'),
 		get('problems'), maybe('triggers', 4), maybe('jobs?limit=1000', 20),
 		getCounts(DAY, 4)]);
 	const ended = states => history.buckets && sum(history.buckets, b => among(b, states));
@@ -73,6 +73,7 @@ export default async function (_, q) {
 		return firstSteps(status, total, jobs);
 	}
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
+	const {lists} = await summarize('jobs', [...new Set(active.runs.map(r => r.job).filter(Boolean))].sort(), 30);
 	const saved = await savings(status, kinds, learned);
 	const earlier = (await loadFailures(counted, DAY)).filter(f => !f.isDeleted && !findFailure(problems, f.name));
 	const bad = among(counted.counts, FAILED);
@@ -87,7 +88,7 @@ export default async function (_, q) {
 		!q.all && n > SHOWN && h('p.more', link('overview?all=1', `${n - SHOWN} more`)),
 		earlier[0] && section('Earlier failures', 'in the last 24 hours', link('runs?state=failed', 'All failed runs'),
 			showFailures(earlier, !q.all && 'overview?all=1')),
-		saved(), history.buckets?.[0] && day(history), h('.two', running(active, learned), next(triggers))];
+		saved(), history.buckets?.[0] && day(history), h('.two', running(active, lists), next(triggers))];
 	};
 }
 

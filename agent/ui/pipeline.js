@@ -1,6 +1,6 @@
 // The pipeline of a run as a graph: from left to right, and on a phone from the top down.
-import {$, action, among, by, capital, count, FAILED, failed, get, groups, h, icon, kindsOf, learnAll, link, list,
-	mark, maybe, nameOf, number, of, outcome, quiet, section, send, since, span, sum, took} from './kit.js';
+import {$, action, among, by, capital, count, FAILED, failed, get, groups, h, icon, isBestOn, kindsOf, learnAll,
+	link, list, mark, maybe, nameOf, number, of, outcome, quiet, section, send, since, span, sum, took} from './kit.js';
 import {retry} from './runs.js';
 
 const HEIGHT = 96, GAP = 12, EDGE = 40, LANE = 4; // a box; between boxes; between ranks; an edge that passes a rank
@@ -70,7 +70,7 @@ function drawStep(step, css, {shown, steps, kinds, learned}) {
 	const {run, state} = step, all = run?.batch?.counts, words = capital(describeStep(step, steps));
 	if (!run) return h('li.absent', {css, title: words}, h('p', icon(state), h('b', step.job)), h('small', words));
 	const nodes = all ? step.nodes ?? [] : [run.node], kind = kinds.find(k => k.nodes.some(n => n.name === nodes[0]));
-	const best = learned.get(step.job)?.on.some(c => c.best && c.kind === kind);
+	const best = isBestOn(learned.get(step.job), kind?.nodes.find(n => n.name === nodes[0]));
 	const share = all ? all.succeeded / run.batch.count : state === 'running' && run.progress?.percent / 100;
 	const seconds = all && run.started_at ? since(run.started_at) - (since(run.ended_at) || 0) : took(run);
 	const place = nodes[0] && `${list(nodes)}${kind ? `: ${kind.brand}` : ''}`;
@@ -134,7 +134,7 @@ export default async function (shown) {
 	const p = await get(`runs/${shown.id}/pipeline`).catch(e => ({error: e.status >= 500 && e.message}));
 	const steps = p.steps?.filter(s => !s.replaced) ?? [];
 	if (!steps[1]) return () => p.error && shown.cause?.root && section('The pipeline is not available', p.error);
-	const [{nodes}, profiles] = await Promise.all([maybe('nodes', 30), maybe('profiles', 30),
+	const [{nodes}, profiles] = await Promise.all([maybe('nodes', 30), maybe('profiles?ranking=true', 30),
 		...steps.filter(s => s.run?.batch?.counts).slice(0, BATCHES_READ).map(loadItems)]);
 	const kinds = kindsOf(nodes), context = {shown, steps, kinds, learned: learnAll(profiles, kinds)};
 	const ranks = rankSteps(steps);

@@ -154,7 +154,7 @@ export default async function (id, q) {
 		if (q.show === 'log') requestAnimationFrame(revealLog);
 		return [head(run, run.ended_at ? ['At ', time(run.ended_at, 8), run.node && [' on ', nodeLink(run.node)],
 			s != null && `, after ${span(s)}`, run.attempt > 1 && `, in attempt ${run.attempt}`, '.']
-			: live ? ['On ', nodeLink(run.node), ` for ${span(s)}.`, usual && ` It usually takes ${span(usual)} there.`]
+			: live ? ['On ', nodeLink(run.node), ` for ${span(s)}.`, usual && ` It is expected to take ${span(usual)}.`]
 			: ['Since ', time(run.queued_at, 8), run.retry_at && [', until ', time(run.retry_at, 8)], '.'],
 		job.name && !run.debug && action('change', 'Change and run', {right: 'submit', run: () => changeAndRun(run, job)})),
 		failed(a) ? cause(run, a, good, job) : a === run && showEarlierFailure(run, job),

@@ -65,7 +65,7 @@ async function memory(learned) {
 
 export default function ({cluster: {savings: s}}, allKinds, learned) {
 	const kinds = allKinds.filter(k => k.slots);
-	const jobs = [...learned.values()].filter(j => j.usual && !j.job.includes('#')).sort(by(j => -j.cpu));
+	const jobs = [...learned.values()].filter(j => j.on[0] && !j.job.includes('#')).sort(by(j => -j.cpu));
 	if (!kinds[1]) return memory(jobs);
 	return () => jobs[0] && figure('best', s?.share, s?.about,
 		'less processor time, because work goes where it runs best.',

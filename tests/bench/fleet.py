@@ -28,11 +28,12 @@ FAILED = "failed,timed_out,lost"
 PAGES = {
     "Runs": ["runs?since=24h&limit=100", "runs?since=24h&limit=1&counts=true&summary=true",
              "status"],
-    "Jobs": ["jobs?limit=1000", "status", "profiles?classes=true", "triggers",
+    "Jobs": ["jobs?limit=1000", "status", "profiles?ranking=true", "triggers",
              f"runs?state={FAILED}&since=7d&limit=200&summary=true",
              "run-summaries?jobs={jobs}&limit=40"],
     "Job": ["jobs/plain", "runs?job=plain&limit=80&summary=true",
-            "runs?job=plain&since=7d&limit=1&counts=true&summary=true"],
+            "runs?job=plain&since=7d&limit=1&counts=true&summary=true",
+            "run-summaries?jobs=plain&limit=40"],
 }
 BROWSER_CONNECTIONS = 6
 MEASUREMENTS = ["run", "join", "idle", "page", "image", "history", "dask"]

@@ -20,14 +20,16 @@ CORE = """
 HEAVY = """
     test_foreign_locks.py test_hangups.py test_pools.py test_python_install.py
     test_login_proxy.py test_sandbox_programs.py
-    test_scale.py::test_the_dashboard_shows_the_pools
+    test_scale.py::test_the_dashboard_shows_the_pools test_figures.py
+    test_scale.py::test_a_pool_names_the_job_that_asks_for_it
     test_advice.py::test_a_job_that_placement_keeps_off_a_class_counts_against_it
     test_batches.py::test_long_lines_are_not_used_while_they_are_read
     test_given_up.py::test_call_backs_beyond_the_memory_wait_on_disk
     test_clean.py::test_a_long_history_goes_at_once_and_holds_nobody_up
     test_clean.py::test_the_history_stays_at_its_limit_under_load
     test_cluster.py::test_a_stop_sends_back_what_is_being_prepared
-    test_dashboard.py::test_a_tenant
+    test_dashboard.py::test_a_new_tenants_first_steps test_dashboard.py::test_a_tenant
+    test_dashboard.py::test_with_a_token[a_workers_log]
     test_dashboard.py::test_a_token_that_may_only_read
     test_dashboard.py::test_first_steps_and_nodes_that_die
     test_dashboard.py::test_the_graph_of_a_pipeline

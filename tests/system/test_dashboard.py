@@ -114,7 +114,7 @@ def closed(nothing_left, tmp_path_factory, image_tar):
 @pytest.mark.parametrize("scenario", ["updates_keep_focus_and_selection", "a_long_log",
                                       "by_keyboard", "addresses", "a_large_cluster", "every_page",
                                       "figures_that_were_not_measured", "an_empty_log",
-                                      "a_rollback", "requests_for_many_jobs"])
+                                      "a_rollback", "a_workers_log", "requests_for_many_jobs"])
 def test_with_a_token(node_modules, closed, scenario):
     visit(node_modules, scenario, f"https://{closed.nodes['alpha'].addr}", closed, closed.admin)
 
@@ -162,6 +162,13 @@ def test_a_tenant(node_modules, closed):
     token = closed.api("POST", "tokens", {"name": "team", "scopes": ["read"], "prefix": "fail"})
     closed.api("PUT", "quotas/fail", {"runs": 4, "memory": "1GiB"})
     visit(node_modules, "a_tenant", f"https://{closed.nodes['alpha'].addr}", closed, token["token"])
+
+
+@needs_browser
+def test_a_new_tenants_first_steps(node_modules, closed):
+    token = closed.api("POST", "tokens", {"name": "new", "scopes": ["read"], "prefix": "new-"})
+    visit(node_modules, "a_new_tenant", f"https://{closed.nodes['alpha'].addr}", closed,
+          token["token"])
 
 
 @needs_browser

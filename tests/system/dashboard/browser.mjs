@@ -1,4 +1,4 @@
-// Runs one scenario of scenarios.mjs, failures.mjs or untidy.mjs in Chromium, for test_dashboard.py.
+// Runs one scenario of the other files here in Chromium, for test_dashboard.py.
 // Arguments: the scenario, the folder node_modules, the browser, the node's address, a token.
 // A scenario asks the test for all that is not done in the browser: it writes a line of JSON and
 // reads one back.
@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import * as failures from "./failures.mjs";
+import * as figures from "./figures.mjs";
 import * as scenarios from "./scenarios.mjs";
 import * as untidy from "./untidy.mjs";
 
@@ -82,7 +83,7 @@ async function audit(what, views = [[1440, "light"], [390, "dark"]]) {
 }
 
 try {
-  const scenario = { ...scenarios, ...failures, ...untidy }[name];
+  const scenario = { ...scenarios, ...failures, ...figures, ...untidy }[name];
   await scenario({ ask, audit, context, expected, heading, open, origin, page, requests,
     signIn, until, updates, api: (...words) => ask("api", ...words),
     sees: (text) => page.getByText(text).first().waitFor() });

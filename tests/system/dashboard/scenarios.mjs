@@ -365,6 +365,22 @@ export async function a_tenant({ expected, open, page, sees, signIn }) {
   }
 }
 
+export async function a_new_tenant({ expected, page, signIn }) {
+  expected.push(/403/);
+  await signIn("/", "Ready for the first run");
+  assert.match(await page.locator(".steps").innerText(),
+    /podman[^]*push - new-busybox:1[^]*"name": "new-sum"[^]*agent apply[^]*submit --wait new-sum/);
+}
+
+// Each read of a log is audited.
+export async function a_workers_log({ api, ask, requests, signIn, updates }) {
+  await ask("ran", "serves");
+  const { workers: [{ id }] } = await api("GET", "workers"), began = Date.now();
+  await signIn(`/workers/${id}`, "A worker of serves");
+  await updates(3, `workers/${id}`);
+  assert(requests.filter((r) => r.endsWith("/logs")).length <= 2 + (Date.now() - began) / 60000);
+}
+
 export async function every_page({ api, ask, audit, expected, open, page, sees, signIn, until }) {
   const failed = await ask("ran", "fails"), { id } = await api("POST", "jobs/waits/runs");
   const batch = await ask("ran_batch");
@@ -458,7 +474,8 @@ export async function a_large_cluster({ audit, context, open, page, signIn }) {
   const nodes = ([one]) => many(100, (i) => ({ ...one, name: `n${i}`, class: kind(i) }));
   const jobs = ([one]) => many(1000, (i) => ({ ...one, name: `job-${i}` }));
   const profiles = () => many(1000, (i) => ({ job: `job-${i}`, runs: 70, cpu_seconds: i,
-    classes: many(7, (k) => ({ class: `k${k}`, runs: 10, seconds: 1 + k, spread: 1.01 })) }));
+    gain: 7, ranking: many(7, (k) => ({ class: `k${k}`, nodes: [{ node: `n${35 + k}` }], share: 1 / 7,
+      seconds: 1 + k, verdict: k ? "slower" : "best" })) }));
   await context.route(/v1\/(status|nodes|jobs|profiles)(\?|$)/, async (route) => {
     const response = await route.fetch(), json = await response.json();
     for (const [key, make] of Object.entries({ nodes, jobs, profiles })) json[key] &&= make(json[key]);

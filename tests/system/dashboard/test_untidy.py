@@ -38,8 +38,8 @@ class Lab:
     def ended(self, run, at=0):
         return self.nodes[at].wait_run(run)["id"]
 
-    def kill(self):
-        faults.kill_all_but_sandboxes(self.nodes[0])
+    def kill(self, at=0):
+        faults.kill_all_but_sandboxes(self.nodes[at])
 
 
 @needs_browser

@@ -63,6 +63,8 @@ async function checkFailures(tools) {
   await sees("210 of 308 failed in the last 24 hours");
   await says(tools, /98 succeeded, 210 failed/, "status");
   assert.equal(await ask("cli", "runs", "-j", "thirds", "-s", "failed", "--count", "-q"), "3\n");
+  await open("/jobs", "jobs");
+  await page.locator("#jobs tr", { hasText: "thirds" }).locator("span.bad", { hasText: /^3$/ }).waitFor();
   await open("/runs", "Runs");
   for (const text of ["failed 210", "thirds: 3 runs failed", "broken: 1 run failed"]) await sees(text);
   await audit("failures by job", [[390, "dark"]]);

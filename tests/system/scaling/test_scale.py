@@ -407,6 +407,20 @@ def test_bad_input_is_refused_and_a_backup_has_the_maximums(node, make_node, tmp
 
 
 @needs_browser
+def test_a_pool_names_the_job_that_asks_for_it(node_with_image, node_modules):
+    """Any job seems to fit a pool that was never seen."""
+    node = node_with_image(node__labels="zone=mars", node__slots=1, **LOCAL)
+    node.cli("scale", "gpu", "--max", "3")
+    apply(node, "mars", "sleep 600", require=["zone=mars"], grace="0s")
+    apply(node, "train", "true", require=["pool=gpu"])
+    for job in "mars", "mars", "mars", "train":
+        submit(node, job)
+    await_pool(node, "gpu",
+               why="1 run waits, of job 'train'; one machine first, to measure the pool")
+    visit(node_modules, "the_reason_of_a_pool", f"http://{node.addr}", None)
+
+
+@needs_browser
 def test_the_dashboard_shows_the_pools(head, add_runner, node_modules):
     add_runner("spot-1", "spot", node__price="0.04")
     head.cli("scale", "gpu", "--max", "3")

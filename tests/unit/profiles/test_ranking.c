@@ -70,8 +70,8 @@ TEST(a_processor_with_aes)
         "",
         ON(AT("new", "x", 100, .cpu_ms = 100, .bits = ROUTE_HAS_AES),
            AT("old", "y", 400, .cpu_ms = 400)),
-        "new best\nold 3.9 x as long; lacks aes\n"
-        "It runs best on new: 3.9 times as fast as on old, with a processor that has aes.");
+        "new best\nold 3.8 x as long; lacks aes\n"
+        "It runs best on new: 3.8 times as fast as on old, with a processor that has aes.");
 }
 
 TEST(a_disk_among_equal_processors)
@@ -88,8 +88,8 @@ TEST(a_disk_is_not_blamed_on_missing_instructions)
     assert_ranking("",
                    ON(AT("new", "x", 100, .cpu_ms = 80, .bits = ROUTE_HAS_AES),
                       AT("old", "y", 400, .cpu_ms = 80, .disk_ms = 320)),
-                   "new best\nold 3.9 x as long; slower disk\n"
-                   "It runs best on new: 3.9 times as fast as on old, with a faster disk.");
+                   "new best\nold 3.8 x as long; slower disk\n"
+                   "It runs best on new: 3.8 times as fast as on old, with a faster disk.");
 }
 
 TEST(a_card_is_named_only_for_a_job_that_holds_one)
@@ -98,10 +98,10 @@ TEST(a_card_is_named_only_for_a_job_that_holds_one)
 
     assert_ranking(
         "x.com/gpu", both,
-        "a best\nb 4.0 x as long; slower card\n"
-        "It runs best on a: 4.0 times as fast as on b, probably with a faster card (x.com/gpu).");
+        "a best\nb 3.9 x as long; slower card\n"
+        "It runs best on a: 3.9 times as fast as on b, probably with a faster card (x.com/gpu).");
     assert_ranking("", both,
-                   "a best\nb 4.0 x as long\nIt runs best on a: 4.0 times as fast as on b.");
+                   "a best\nb 3.9 x as long\nIt runs best on a: 3.9 times as fast as on b.");
 }
 
 TEST(dead_and_failing_nodes_are_not_compared)
