@@ -28,5 +28,6 @@ export default async function (_, q) {
 	return () => [title(count(images.length, 'image'),
 		all.limit_bytes && `Those on this node take ${bytes(all.bytes)} of ${bytes(all.limit_bytes)}.`),
 	h('section', without(all), table('images', 'Image|>Size|>~Shared|~Needs|~Nodes|Jobs|>~Last used|>Actions',
-		images.slice(0, limit).map(i => describeImage(i, all.node)))), images[limit] && more(`images?limit=${limit + 100}`)];
+		images.slice(0, limit).map(i => describeImage(i, all.node)))),
+	images[limit] && more(`images?limit=${limit + 100}`)];
 }

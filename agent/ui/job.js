@@ -97,7 +97,8 @@ export default async function (name, q) {
 		h('.two.aside', times(l), facts('pairs', {
 		'Runs in 7 days': number(sum(Object.values(counts ?? {}))), Failed: number(among(counts, FAILED)),
 		'Last success': good && link(`runs/${good.id}`, time(good.ended_at)),
-		'Usually takes': showUsual(lists[name]?.usual_seconds, l), 'Usual size': profile.usual_size_bytes ? bytes(profile.usual_size_bytes) : '',
+		'Usually takes': showUsual(lists[name]?.usual_seconds, l),
+		'Usual size': profile.usual_size_bytes ? bytes(profile.usual_size_bytes) : '',
 		Next: time(nextOf(triggers, name)),
 		Secrets: list(Array.isArray(job.secrets) ? job.secrets : Object.keys(job.secrets ?? {})),
 		Mounts: list((job.mounts ?? []).map(m => m.volume ?? m.cache)),

@@ -52,16 +52,10 @@ def on_terminal(node, *args, columns=0):  # noqa: F811 (the fixture's own name)
 
 def test_images_that_only_others_hold(node):
     node.images = [{"repository": "team/enc", "tag": "1", "digest": "sha256:" + "ab" * 32,
-                    "layers": 2, "size_bytes": 9, "shared_bytes": 0, "kept": False}]
-    node.rows = [{"type": "image", "owner": f"n{i}", "key": key}
-                 for i in range(5) for key in ("", "team/enc:1", "team/x:2")] + \
-        [{"type": "image", "owner": "n9", "key": "a:1"}]
-    here = text(agent(node, "images"))  # what scripts read
-    assert here.count("\n") == 2 and "team/enc" in here
-    out = on_terminal(node, "images").split("\n\n")
-    assert out[0] == here.rstrip("\n")
-    assert [line.split(maxsplit=1) for line in out[1].splitlines()[1:]] == \
-        [["a:1", "n9"], ["team/x:2", "n0, n1, n2 and 2 more"]]
+                    "layers": 2, "size_bytes": 9, "shared_bytes": 0, "kept": False,
+                    "nodes": [f"n{i}" for i in range(5)], "jobs": ["a"], "base_of": ["b"]}]
+    heads, row = text(agent(node, "images")).splitlines()
+    assert heads.endswith("JOBS  NODES") and row.endswith(" 2  n0, n1, n2 and 2 more")
     assert text(agent(node, "images", "-q")) == "team/enc:1\n"
 
 
