@@ -85,7 +85,6 @@ class FakeNode:
         self.script = script or (lambda run: (run.start(), run.end("succeeded", "exit", 0)))
         self.runs, self.jobs, self.images, self.blobs, self.manifests = [], {}, [], {}, {}
         self.lacks = []
-        self.rows = []  # of the shared table
         self.requests = []       # (method, target, headers, body)
         self.cut_follow = []     # byte counts: the next follows of output break after so many
         self.early = None        # (status, document): answers a POST before its body was read
@@ -391,8 +390,6 @@ class FakeNode:
             return self.answer(conn, 200, {"nodes": [node]})
         if path == "/v1/nodes/n1":
             return self.answer(conn, 200, node)
-        if path == "/v1/table" and self.rows:
-            return self.answer(conn, 200, {"rows": self.rows, "next": None})
         if path == "/v1/images":
             return self.answer(conn, 200, {"images": self.images, "bytes": 5, "limit_bytes": 9})
         if path == "/v1/images/prune" and method == "POST":
