@@ -985,6 +985,7 @@ bool node_member_status(struct node *node, const struct member *m, struct buf *o
 #include "tests/unit/paper_backup.h"
 #include "tests/unit/paper_delete.h"
 #include "tests/unit/paper_keyring.h"
+#include "tests/unit/paper_lists.h"
 #include "tests/unit/paper_output.h"
 #include "tests/unit/paper_pipelines.h"
 #include "tests/unit/paper_roster.h"
