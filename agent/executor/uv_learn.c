@@ -372,13 +372,7 @@ struct learn_memory learn_get_memory_need(const struct node *n, const struct run
     }
     ask.size_bytes = learn_size_bytes(run);
     route_size_decide(known, &ask, &size);
-    if (size.by_size) {
-        const uint64_t need = (uint64_t)((double)size.learned_bytes / (1 + size.margin));
-        return (struct learn_memory){ need, need };
-    }
-    return (struct learn_memory){
-        route_memory_bucket_top(route_dense_quantile(&known->memory, 0.01)), size.p50_bytes
-    };
+    return (struct learn_memory){ size.least_bytes, size.median_bytes };
 }
 
 void learn_size_disk(const struct node *n, struct run *run, uint64_t bytes)

@@ -21,7 +21,7 @@ void learn_size(struct node *n, struct run *run);
 /* Lowers a learned memory to what a run gets without a profile. Returns true if it was higher. */
 bool learn_forget_memory(const struct node *n, struct run_limits *l);
 /* What the job's measured runs needed, without a margin; UINT64_MAX if none is measured. Where the
- * need follows the input's size, both are the need at this run's size. */
+ * need follows the input's size, both are for this run's size. */
 struct learn_memory {
     uint64_t least_bytes, median_bytes;
 };

@@ -127,8 +127,13 @@ static uint64_t memory_learned(const struct route_totals *known, const struct ro
     s->by_size = d->total >= line_runs_trusted && ratio->total >= line_runs_min &&
                  known->memory_line.n > 0 && variance_of(ratio) < variance_of(d) / 2 - 0.25;
     uint64_t need = s->p99_bytes;
+    s->least_bytes = quantile_bytes(d, 0.01);
+    s->median_bytes = s->p50_bytes;
     if (s->by_size) {
+        const uint64_t line = line_at(&known->memory_line, ask->size_bytes);
         need = predict_need_by_size(known, ask->size_bytes, s->p99_bytes);
+        s->least_bytes = grown_by(line, (double)quantile_bytes(ratio, 0.01) / ROUTE_RATIO_ONE);
+        s->median_bytes = grown_by(line, (double)quantile_bytes(ratio, 0.50) / ROUTE_RATIO_ONE);
     } else if (d->total < line_runs_trusted && known->largest_size_bytes != 0) {
         /* For an input larger than any before, scale the need in proportion to the size, up to a
          * bound. */

@@ -47,6 +47,7 @@ struct route_size {
     bool needs_disk;        /* the files of a run of the job have filled its memory or its disk */
     uint64_t disk_bytes;    /* with needs_disk: its size, if that is above the default */
     uint64_t p50_bytes, p95_bytes, p99_bytes;
+    uint64_t least_bytes, median_bytes; /* without a margin; with by_size, at this run's size */
     double margin;
     double runs; /* the decayed number of runs behind the quantiles */
     uint32_t cores_p95_milli;

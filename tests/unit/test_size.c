@@ -226,6 +226,19 @@ TEST(a_large_run_counts_whenever_it_came)
     }
 }
 
+TEST(one_large_first_run_does_not_move_the_median_need)
+{
+    for (int small = 3; small <= 30; small++) {
+        struct route_learn *l = learners_new("a", "c", 0);
+        memory_runs(l, 1, 2000ULL * MIB);
+        memory_runs(l, small, 50 * MIB);
+        const struct route_size s = size_of(l, 0, 0);
+        assert_true(s.learned_bytes >= 2000ULL * MIB);
+        assert_in_range(s.median_bytes, s.least_bytes, 60 * MIB);
+        route_learn_free(l);
+    }
+}
+
 TEST(a_run_that_allows_no_retry_reserves_its_whole_limit)
 {
     struct route_learn *l = learners_new("a", "c", 0);
