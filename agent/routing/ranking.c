@@ -41,7 +41,9 @@ struct rank {
 };
 
 struct ranking {
-    const struct route_ranking_args *args;
+    const struct route_ranked_machine *machines;
+    size_t machines_len;
+    struct str device;
     struct tried_node *nodes;
     struct rank *ranks;
     size_t nodes_len, len;
@@ -186,8 +188,8 @@ static bool has_node(const struct tried_node *nodes, size_t len, struct str name
 /* A node on which the job has not run is expected to be like its class. */
 static bool has_live_node(const struct ranking *r, const struct rank *rank)
 {
-    for (size_t i = 0; i < r->args->machines_len; i++) {
-        const struct route_ranked_machine *m = &r->args->machines[i];
+    for (size_t i = 0; i < r->machines_len; i++) {
+        const struct route_ranked_machine *m = &r->machines[i];
         if (m->is_alive && str_eqs(m->class_id, get_class(rank)) &&
             (has_node(rank->nodes, rank->len, m->name) ||
              (rank->nodes->offset == 0 && !has_node(r->nodes, r->nodes_len, m->name)))) {
@@ -240,7 +242,7 @@ static enum cause find_cause(const struct ranking *r, const struct rank *rank)
     if (compute_disk_seconds(rank) - compute_disk_seconds(r->best) >= half) {
         return DISK;
     }
-    if (r->args->device.n == 0) {
+    if (r->device.n == 0) {
         return is_busier ? PROCESSOR : UNKNOWN;
     }
     return is_busier && !is_same_class(rank, r->best) ? UNKNOWN : CARD;
@@ -339,7 +341,7 @@ static void add_gain(struct buf *out, const struct ranking *r)
     (void)buf_adds(out, " times as fast as on ");
     add_names(out, r->slowest);
     if (cause == CARD) {
-        (void)buf_addf(out, ", probably with a faster card (%.*s)", STR_ARG(r->args->device));
+        (void)buf_addf(out, ", probably with a faster card (%.*s)", STR_ARG(r->device));
     } else if (cause == DISK) {
         (void)buf_adds(out, ", with a faster disk");
     } else if (!add_lacks(out, ", with a processor that has ", r->slowest, r->best) &&
@@ -351,8 +353,8 @@ static void add_gain(struct buf *out, const struct ranking *r)
 
 static bool has_untried_class(const struct ranking *r)
 {
-    for (size_t i = 0; i < r->args->machines_len; i++) {
-        const struct route_ranked_machine *m = &r->args->machines[i];
+    for (size_t i = 0; i < r->machines_len; i++) {
+        const struct route_ranked_machine *m = &r->machines[i];
         size_t k = 0;
         while (k < r->len && !str_eqs(m->class_id, get_class(&r->ranks[k]))) {
             k++;
@@ -391,9 +393,9 @@ static void write_rank(struct json_w *w, const struct ranking *r, const struct r
     }
     json_w_end(w);
     json_kv_cstr(w, "class", get_class(rank));
-    for (size_t i = 0; i < r->args->machines_len; i++) {
-        if (str_eqs(r->args->machines[i].class_id, get_class(rank))) {
-            json_kv_str(w, "brand", r->args->machines[i].brand);
+    for (size_t i = 0; i < r->machines_len; i++) {
+        if (str_eqs(r->machines[i].class_id, get_class(rank))) {
+            json_kv_str(w, "brand", r->machines[i].brand);
             break;
         }
     }
@@ -446,7 +448,11 @@ void route_ranking_write(struct route_learn *l, const struct route_ranking_args 
     const struct route_known *job = map_get(&l->by_name, args->job);
     AUTO_MEM struct tried_node *nodes = mem_calloc(job->offsets.nodes_len + 1, sizeof *nodes);
     AUTO_MEM struct rank *ranks = mem_calloc(job->offsets.nodes_len + 1, sizeof *ranks);
-    struct ranking r = { .args = args, .nodes = nodes, .ranks = ranks };
+    struct ranking r = { .machines = args->machines,
+                         .machines_len = args->machines_len,
+                         .device = args->device,
+                         .nodes = nodes,
+                         .ranks = ranks };
 
     list_nodes(&r, job);
     list_ranks(&r, l, job);
