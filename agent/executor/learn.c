@@ -167,9 +167,10 @@ static uint64_t get_disk_need(const struct run *run, const struct job_result *r)
     if (!r->disk_learned) {
         return 0;
     }
-    /* A run that fills disk after disk may write without end, so only its success tells. Without
-     * retries each step costs the user a failure, so it is a large one. */
-    if (job_result_needs_disk(r) && run->policy.retries_asked_max == 0) {
+    /* A run that fills disk after disk may write without end, so only its success tells. But a
+     * run without retries, or a workflow's step, may be repeated only as a new run. Each of those
+     * costs the user a failure, so the disk grows much. */
+    if (job_result_needs_disk(r) && (run->policy.retries_asked_max == 0 || run->step[0] != '\0')) {
         return 2 * (size > peak ? size : peak);
     }
     return r->reason == RUN_REASON_EXIT && r->exit_code == 0 ? peak + 1 : 0;

@@ -40,6 +40,12 @@ def test_a_run_never_succeeds_on_a_cut_file_and_the_next_gets_its_disk_at_once(n
     assert {output(node, r["id"]).strip() for r in (first, second)} == {str(40 * MIB).encode()}
 
 
+def test_a_step_that_only_its_tool_repeats_gets_its_disk(node):
+    step = shell("[ $AGENT_ATTEMPT = 1 ] && dd if=/dev/zero bs=1M count=10 > /tmp/f", step="s")
+    runs = [node.wait_run(node.http("POST", "/v1/runs", step).json()["id"]) for _ in range(2)]
+    assert [summarize(r)[:2] for r in runs] == [("failed", 2), ("succeeded", 1)]
+
+
 def test_a_one_off_grows_too(node):
     said = node.cli("submit", "--wait", "lab/busybox:1", "--", "sh", "-c",
                     "dd if=/dev/zero bs=1M count=20 > /tmp/f 2>/dev/null; echo done >&2")
