@@ -139,7 +139,8 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
                        struct job_result *r, char dst[ERR_TEXT_MAX]);
 /* If a run timed out and lost a quarter of its time waiting for a processor, adds that to
  * r->detail, which then points into dst. With capacity_was_misjudged() the attempt is uncharged.
- * So are its first few after it lost a tenth on a disk, for which the function returns true. */
+ * If it lost a tenth of its time to other runs on a disk, the function returns true, and the
+ * run's first few such attempts are uncharged too. */
 bool spec_explain_crowding(const struct run *run, bool was_misjudged, struct job_result *r,
                            char dst[ERR_TEXT_MAX]);
 bool spec_reports_no_space(struct str log_end);

@@ -85,10 +85,10 @@ bool executor_has_strays(const struct node *n);
  * memory limit. Does nothing while the previous victim is still ending. */
 void executor_kill_grown(struct node *n, const char *prefix);
 /* After a run has been queued or running for this long, its learned memory reservation may be
- * lowered to that of a run without a profile, so that queued runs can start. */
+ * lowered, so that queued runs can start. */
 enum { EXECUTOR_PATIENCE_US = 60 * 1000 * 1000 };
 /* Returns true if attempts are running here, but together use at most 2 % of one processor, and
- * leave so much of the node's memory unused. */
+ * leave at least unused_bytes of the node's memory unused. */
 bool executor_is_idle(const struct node *n, uint64_t unused_bytes);
 /* Starts an attempt that already has its reservation. The payload is copied; it is empty if the
  * payload is a file in spool/. */

@@ -132,7 +132,7 @@ static bool are_attempts_idle(const struct executor *x)
 }
 
 /* On an idle node an attempt may be waiting for a queued run, as the reader of a FIFO does for its
- * writer. So it then holds only as much as one of a new job. */
+ * writer. So it then holds only what it uses, or a first run's memory if that is more. */
 static void update_holds(struct node *n)
 {
     const uint64_t first = n->settings.sandbox.memory;

@@ -344,7 +344,8 @@ struct run_outbox_entry {
      * the outcome that created the entry; the run may have been retried since. */
     int64_t ended_us;
     int64_t at_us; /* while waiting: time of the next try, 0 for at once; later: when it finished */
-    /* Stored as "round". Release 0.6.0 drops it, so it is 0 while a member runs that release. */
+    /* Both members are stored under the key "round". Release 0.6.0 drops that key from records, so
+     * they stay 0 while a node of the cluster runs that release. */
     union {
         uint64_t round; /* a follower: the round that the end has joined (triggers/after), or 0 */
         uint64_t steps; /* a pipeline: how many runs it had at its last end */

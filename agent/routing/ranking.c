@@ -19,7 +19,7 @@ static const char *const cause_names[] = { "unknown", "processor", "disk", "card
 
 struct usage {
     uint64_t revision_runs, earlier_runs;
-    /* The rest is decayed, and of the newest variant that ran there. */
+    /* The sums below are of the newest variant that ran on a node. Older runs weigh less. */
     struct route_sums time, cpu;
     double tries, disk_time;
 };
@@ -47,9 +47,11 @@ struct ranking {
     struct tried_node *nodes;
     struct rank *ranks;
     size_t nodes_len, len;
-    const struct rank *best, *slowest; /* of those with a live node; `slowest` is clearly slower */
-    size_t compared;                   /* the ranks that have a time and a live node */
-    uint64_t runs;                     /* of the newest revision */
+    /* The fastest and the slowest rank that have a live node. `slowest` is NULL unless it is
+     * clearly slower than `best`. */
+    const struct rank *best, *slowest;
+    size_t compared; /* the ranks that have a time and a live node */
+    uint64_t runs;   /* of the newest revision */
 };
 
 /* ---- the nodes ---- */

@@ -219,7 +219,8 @@ void runs_list_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void
 /* Searches this node's runs, and the ended runs of absent nodes for which this node is the first
  * live replica node. */
 void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn *fn, void *arg);
-/* Was this node away, and has yet to learn which of its runs an active member has taken over? */
+/* Returns true while this node catches up beside an active member. That member may have taken over
+ * some of this node's runs, so both would count them. */
 bool runs_may_own_too_many(const struct node *n);
 /* Opens the tar file with an attempt's results, which according to its record has `bytes` bytes.
  * Returns the descriptor, or -ENOENT if the file is not here or a power cut has truncated it. May

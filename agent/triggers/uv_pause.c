@@ -64,7 +64,8 @@ static bool is_trigger_newer_than_row(const struct trigger *t, const struct tabl
         origin.incarnation = (uint32_t)json_count(json_root(doc), "incarnation");
         origin.revision = (uint32_t)json_count(json_root(doc), "revision");
     }
-    if (origin.incarnation == 0) { /* 0.6.0 or a restore has written the row */
+    /* A row that 0.6.0 or a restore wrote has no incarnation, so only the times can be compared. */
+    if (origin.incarnation == 0) {
         return t->created_us > (row->written_ms + 1) * 1000;
     }
     return trigger_is_from_predecessor(origin, t->origin);
